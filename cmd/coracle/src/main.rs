@@ -63,7 +63,7 @@ fn run() -> anyhow::Result<()> {
         Command::Reconnect(options) => cli::reconnect::run(&options),
         Command::Availability(options) => on_runtime("warn", availability::run(&options)),
         Command::Server(options) if options.reset.cluster_reset => {
-            on_runtime(&options.common.log_level, Box::pin(async { reset::run(&options) }))
+            on_runtime(&options.common.log_level, reset::run(&options))
         }
         Command::Server(options) => {
             on_runtime(&options.common.log_level.clone(), after_notes(&notes, server::run(options)))

@@ -7,7 +7,7 @@ use crate::running::CONFIG;
 
 #[tokio::test]
 async fn a_wrong_value_changes_nothing() {
-    let lab = LabServer::start().await;
+    let mut lab = LabServer::start().await;
     write(&lab.path("policy"), "kind: Other");
     let before = lab.run("settings list").unwrap();
 
@@ -27,6 +27,15 @@ async fn a_wrong_value_changes_nothing() {
         assert!(error.contains(expected), "{pairs}: {error}");
     }
     assert_eq!(lab.run("settings list").unwrap(), before);
+
+    write(&lab.path(CONFIG), "store-quota: 1Ki");
+    lab.restart("data").await;
+    let listed = lab.run("settings list").unwrap();
+    assert!(listed.starts_with(&before) && listed.contains("bytes already"), "{listed}");
+
+    write(&lab.path(CONFIG), "service-cidr: 10.99.0.0/16");
+    let error = lab.run("settings server --disable-agent --data-dir=data").unwrap_err();
+    assert!(error.contains("service-cidr 10.43.0.0/16 is in use"), "{error}");
 }
 
 #[tokio::test]

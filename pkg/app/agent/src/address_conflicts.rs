@@ -7,7 +7,6 @@ use std::time::Duration;
 use client::{Cached as _, Client, EventType, Informers, Recorder, WatchScope};
 use component_base::Shutdown;
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::ObjectReference;
 use reachability::Node;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -67,13 +66,7 @@ async fn report(
     let nodes = informers.get::<Node>(WatchScope::all());
     let mut changes = nodes.subscribe();
     let mut due = Instant::now() + SETTLE;
-    // As in the Events of a kubelet, the name stands in for the UID.
-    let reference = ObjectReference {
-        kind: Some("Node".to_owned()),
-        name: Some(name.clone()),
-        uid: Some(name.clone()),
-        ..ObjectReference::default()
-    };
+    let reference = node_conditions::reference(&name);
     let warn = |reason, problems: &[String]| {
         for problem in problems {
             tracing::warn!("{problem}");

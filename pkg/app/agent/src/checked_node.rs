@@ -1,13 +1,12 @@
 //! Checks the flags and the machine before a node starts.
 
-use std::path::PathBuf;
-
 use anyhow::{Context as _, bail};
 use futures::future::LocalBoxFuture;
 use host::cgroups;
 use host::requirements::is_installed;
 use kubelet::config::RuntimeChoice;
 
+use crate::cni_directories::CniDirectories;
 use crate::node::LocalNode;
 
 /// A node whose flags and machine passed all checks.
@@ -15,23 +14,6 @@ pub struct CheckedNode {
     /// Without the connections to the cluster.
     pub kubelet: kubelet::Config,
     pub cni: CniDirectories,
-}
-
-/// Where the container runtime looks for network plugins and their configuration.
-pub struct CniDirectories {
-    pub bin: PathBuf,
-    pub conf: PathBuf,
-}
-
-impl CniDirectories {
-    /// Asks a runtime that is already running, and falls back to the usual directories.
-    async fn of_runtime(endpoint: &str) -> anyhow::Result<Self> {
-        let setup = cri::RemoteRuntime::new(endpoint)?.setup().await?;
-        Ok(Self {
-            bin: setup.cni_bin_dir.unwrap_or_else(|| "/opt/cni/bin".into()),
-            conf: setup.cni_conf_dir.unwrap_or_else(|| "/etc/cni/net.d".into()),
-        })
-    }
 }
 
 impl CheckedNode {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use client::{Client, Informers};
 use component_base::Shutdown;
-use failover::node_faults::{DISK_UNWRITABLE, RUNTIME_UNRESPONSIVE};
+use failover::node_faults::{DISK_UNWRITABLE, PODS_CANNOT_START, RUNTIME_UNRESPONSIVE};
 use families::PerFamily;
 use tokio::sync::watch;
 
@@ -36,6 +36,7 @@ pub fn start(
     let own_node = Informers::new(clients.kubelet.clone(), shutdown.clone());
     let conditions = NodeConditionWriter::new(own_node.clone(), &node.name, shutdown);
     checked.kubelet.runtime_health = conditions.follow(RUNTIME_UNRESPONSIVE, false);
+    checked.kubelet.start_health = conditions.follow(PODS_CANNOT_START, false);
     let directories = NodeDirectories::of(&node.data_dir, &checked.kubelet);
     shutdown.spawn_until_triggered(directories.follow(conditions.follow(DISK_UNWRITABLE, false)));
     own_pods::start(node, &checked.kubelet.runtime, &own_node, shutdown)?;
@@ -43,6 +44,7 @@ pub fn start(
     let namespaces = Informers::new(clients.policies.clone(), shutdown.clone());
     let policies = services::start_policies(node, clients.policies, &conditions, shutdown);
     let informers = node.saved_informers("proxy", clients.proxy, shutdown);
+    let (pod_network, configured_network) = watch::channel(None);
     let addressed = AddressedComponents {
         checked,
         node: node.clone(),
@@ -50,6 +52,7 @@ pub fn start(
         nodes: informers.clone(),
         namespaces,
         policies,
+        pod_network,
         tls,
     };
     let term = Shutdown::new();
@@ -57,7 +60,9 @@ pub fn start(
     shutdown.spawn(addressed.follow(addresses, term, shutdown.clone()));
     services::start_peer_checks(node, informers.clone(), &conditions, shutdown);
     services::start_proxy(node, informers.clone(), &conditions, shutdown);
-    services::start_dns(node, clients.dns, informers, &conditions, shutdown);
+    let (dns_replacement, is_dns_replaced) = watch::channel(false);
+    services::start_dns(node, clients.dns, informers.clone(), dns_replacement, &conditions, shutdown);
+    services::start_pod_checks(node, informers, configured_network, is_dns_replaced, &conditions, shutdown);
     Ok(())
 }
 
@@ -69,13 +74,21 @@ struct AddressedComponents {
     nodes: Informers,
     namespaces: Informers,
     policies: Option<network_policy::LocalPodAddresses>,
+    pod_network: watch::Sender<Option<cni::NodeNetworkOptions>>,
     tls: KubeletTlsSource,
 }
 
 impl AddressedComponents {
     fn start(&self, term: &Shutdown) -> anyhow::Result<()> {
         let conditions = NodeConditionWriter::new(self.own_node.clone(), &self.node.name, term);
-        network::start_pods(&self.node, &self.checked.cni, self.own_node.clone(), &conditions, term)?;
+        network::start_pods(
+            &self.node,
+            &self.checked.cni,
+            self.own_node.clone(),
+            &self.pod_network,
+            &conditions,
+            term,
+        )?;
         services::start_local_addresses(&self.node, self.nodes.clone(), term);
         address_conflicts::start(&self.node, self.nodes.clone(), self.own_node.client().clone(), &conditions, term);
         let connections = kubelet::KubeletConnections {
@@ -83,6 +96,7 @@ impl AddressedComponents {
             policies: self.policies.clone(),
             nodes: self.nodes.clone(),
             namespaces: self.namespaces.clone(),
+            cni: self.checked.cni.clone(),
             tls: &(self.tls)(&self.node, term)?,
         };
         kubelet::start(self.checked.kubelet.clone(), &self.node, connections, term)

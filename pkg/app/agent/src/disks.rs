@@ -19,6 +19,8 @@ pub(crate) struct NodeDirectories {
     /// Coracle owns this one, so it can hold an empty file.
     own: PathBuf,
     others: Vec<PathBuf>,
+    /// The kubelet notes there where it keeps local volumes, whichever flag or ConfigMap has chosen the place.
+    kubelet_dir: PathBuf,
 }
 
 impl NodeDirectories {
@@ -28,7 +30,7 @@ impl NodeDirectories {
         if let kubelet::RuntimeChoice::Private(containerd) = &kubelet.runtime {
             others.push(containerd.root.clone());
         }
-        Self { own: data_dir.join("agent"), others }
+        Self { own: data_dir.join("agent"), others, kubelet_dir: kubelet.root_dir.clone() }
     }
 
     /// The kernel announces no failure of a file system, so this has to look regularly.
@@ -53,7 +55,10 @@ impl NodeDirectories {
     }
 
     fn check(&self, current: &watch::Sender<PathBuf>) -> Result<(), String> {
-        for directory in [&self.own].into_iter().chain(&self.others) {
+        current.send_replace(self.kubelet_dir.clone());
+        let volume_roots = kubelet::saved_volume_roots(&self.kubelet_dir);
+
+        for directory in [&self.own].into_iter().chain(&self.others).chain(&volume_roots) {
             current.send_replace(directory.clone());
             if let Err(error) = check_directory(directory, *directory == self.own)
                 && let Some(fault) = describe(&error)
@@ -70,11 +75,11 @@ fn check_directory(directory: &Path, is_own: bool) -> io::Result<()> {
     if is_own {
         // After an error, XFS and recent versions of ext4 still look writable, but open no file for writing.
         std::fs::OpenOptions::new().append(true).create(true).mode(0o600).open(directory.join(PROBE))?;
+    }
 
-        let space = rustix::fs::statvfs(directory)?;
-        if (space.f_blocks > 0 && space.f_bavail == 0) || (space.f_files > 0 && space.f_ffree == 0) {
-            return Err(Errno::NOSPC.into());
-        }
+    let space = rustix::fs::statvfs(directory)?;
+    if (space.f_blocks > 0 && space.f_bavail == 0) || (space.f_files > 0 && space.f_ffree == 0) {
+        return Err(Errno::NOSPC.into());
     }
     Ok(())
 }

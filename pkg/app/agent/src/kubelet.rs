@@ -16,6 +16,7 @@ use kubelet_base::machine::MachineInfo;
 use kubelet_images::peers::ImagePeers;
 
 use crate::addresses::EarlierAddressFlags;
+use crate::cni_directories::CniDirectories;
 use crate::labels::{parse_label, parse_taint};
 use crate::node::{KubeletTls, LocalNode};
 use crate::pod_gate::PodGate;
@@ -82,6 +83,7 @@ pub struct KubeletConnections<'a> {
     /// Reads all Nodes, which a kubelet may not list.
     pub nodes: Informers,
     pub namespaces: Informers,
+    pub cni: CniDirectories,
     pub tls: &'a KubeletTls,
 }
 
@@ -102,7 +104,7 @@ pub fn start(
     }
     if !node.has_other_plugin() {
         let recorder = client::Recorder::new(to.client.clone(), "coracle-cni", &node.name, shutdown);
-        config.pod_network = Some(Arc::new(PodGate { policies: to.policies, recorder }));
+        config.pod_network = Some(Arc::new(PodGate { policies: to.policies, recorder, cni: to.cni }));
     }
     config.client = Some(to.client);
     config.node_ips = node.ips.iter().copied().collect();

@@ -18,7 +18,7 @@ use netlink::Event;
 use overlay::Transport;
 use tokio::sync::watch;
 
-use crate::checked_node::CniDirectories;
+use crate::cni_directories::CniDirectories;
 use crate::conditions::NodeConditionWriter;
 use crate::node::LocalNode;
 
@@ -41,6 +41,7 @@ pub fn start_pods(
     node: &LocalNode,
     cni: &CniDirectories,
     informers: Informers,
+    configured: &watch::Sender<Option<cni::NodeNetworkOptions>>,
     conditions: &NodeConditionWriter,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
@@ -79,6 +80,7 @@ pub fn start_pods(
         transport: node.pod_transport.subscribe(),
         own_mtu,
         uplink: uplink.clone(),
+        configured: configured.clone(),
     };
     let client = informers.client();
     let config = overlay::Config {
@@ -118,6 +120,8 @@ struct PodNetwork {
     transport: watch::Receiver<Transport>,
     own_mtu: Option<u32>,
     uplink: overlay::Uplink,
+    /// Receives the settings whenever the node has set up other ranges.
+    configured: watch::Sender<Option<cni::NodeNetworkOptions>>,
 }
 
 impl PodNetwork {
@@ -151,6 +155,9 @@ impl PodNetwork {
         let mut options = self.options(cidrs).await;
         configure(&options, &mut rules).await?;
         tracing::info!(pod_cidr = %cidrs, "configured the bridge and the CNI plugin for pods");
+        if self.configured.borrow().as_ref().map(|known| known.pod_cidrs) != Some(cidrs) {
+            self.configured.send_replace(Some(options.clone()));
+        }
         self.save_cidrs(cidrs).await?;
         let mut due = Instant::now() + until_beat(HOST_INTERVAL);
         let mut have_links_changed = false;

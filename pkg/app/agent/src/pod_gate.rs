@@ -11,11 +11,14 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet::BANDWIDTH;
 use kubelet::pod_network::PodNetwork;
 
+use crate::cni_directories::CniDirectories;
+
 const MODULES: &str = "sch_tbf, sch_ingress, cls_u32, act_mirred and ifb";
 
 pub struct PodGate {
     pub policies: Option<network_policy::LocalPodAddresses>,
     pub recorder: Recorder,
+    pub cni: CniDirectories,
 }
 
 impl PodGate {
@@ -48,6 +51,10 @@ impl PodNetwork for PodGate {
             }
             Ok(())
         })
+    }
+
+    fn connects_unknown_pods(&self) -> bool {
+        !cni::has_other_plugins(&self.cni.conf, &self.cni.bin)
     }
 
     fn leave(&self, uid: &str) {

@@ -1,15 +1,17 @@
 //! The node's part of Services: checks of peers, proxy, DNS and network policies.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::task::{supervise, supervise_to_end};
 use failover::node_faults::{
     DNS_STAND_INS_UNREACHABLE, LINK_LOSES_PACKETS, NETWORK_POLICIES_OUTDATED, PEERS_UNREACHABLE, POD_MTU_TOO_LARGE,
-    UPSTREAM_DNS_UNAVAILABLE,
+    PODS_CANNOT_REACH_SERVICES, PODS_UNREACHABLE, UPSTREAM_DNS_UNAVAILABLE,
 };
 use host::data_plane;
+use node_conditions::CheckResult;
+use tokio::sync::watch;
 
 use crate::conditions::NodeConditionWriter;
 use crate::node::{LocalNode, peer_network};
@@ -57,6 +59,44 @@ pub fn start_peer_checks(
     supervise("peer checks", shutdown, move || reachability::run(config.clone()));
 }
 
+/// `informers` read all Nodes.
+pub fn start_pod_checks(
+    node: &LocalNode,
+    informers: Informers,
+    network: watch::Receiver<Option<cni::NodeNetworkOptions>>,
+    is_dns_replaced: watch::Receiver<bool>,
+    conditions: &NodeConditionWriter,
+    shutdown: &Shutdown,
+) {
+    let [pods, services] =
+        [PODS_UNREACHABLE, PODS_CANNOT_REACH_SERVICES].map(|kind| conditions.follow::<CheckResult>(kind, false));
+    let obstacles = [
+        (node.is_disabled("peer-checks"), "peer-checks is disabled"),
+        (node.has_other_plugin(), "another network plugin connects the pods"),
+    ];
+    if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
+        for result in [pods, services] {
+            result.send_replace(Some(CheckResult::Off(why.to_owned())));
+        }
+        return;
+    }
+
+    let api = SocketAddr::new(*node.network.service_addresses().primary(), 443);
+    let config = pod_checks::Config {
+        informers,
+        node_name: node.name.clone(),
+        peers: node.peers.clone(),
+        network,
+        api: (!node.is_disabled("proxy")).then_some(api),
+        dns: own_dns_addresses(node).first().map(|address| SocketAddr::new(*address, built_in_pods::DNS_PORT)),
+        is_dns_replaced,
+        domain: node.network.cluster_domain.clone(),
+        pods,
+        services,
+    };
+    supervise("pod checks", shutdown, move || pod_checks::run(config.clone()));
+}
+
 pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeConditionWriter, shutdown: &Shutdown) {
     let health = conditions.follow(proxy::CONDITION, node.is_disabled("proxy"));
     let route_localnet = proxy::RouteLocalnet::new(&node.options.run_dir);
@@ -64,6 +104,15 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeCond
         shutdown.spawn(proxy::remove_rules(route_localnet));
         return;
     }
+    if node.is_server {
+        let endpoints = node.api_endpoints.clone();
+        shutdown.spawn_until_triggered(reachability::follow_api_routes(
+            informers.clone(),
+            node.name.clone(),
+            endpoints,
+        ));
+    }
+
     let config = proxy::Config {
         route_localnet,
         api_endpoints: node.api_endpoints.subscribe(),
@@ -96,6 +145,7 @@ pub fn start_dns(
     node: &LocalNode,
     client: Client,
     nodes: Informers,
+    is_replaced: watch::Sender<bool>,
     conditions: &NodeConditionWriter,
     shutdown: &Shutdown,
 ) {
@@ -117,6 +167,7 @@ pub fn start_dns(
         pod: node.has_other_plugin().then(|| node.dns_pod.subscribe()),
         upstream_fault,
         stand_in_fault,
+        is_replaced,
         addresses: node.network.dns_addresses().iter().copied().collect(),
         domain: node.network.cluster_domain.clone(),
         resolv_conf: node.options.resolv_conf.clone().unwrap_or_else(|| RESOLV_CONF.into()),

@@ -47,7 +47,7 @@ pub fn restore_archive(
     steps.done(&format!("checked the data of revision {}", header.revision));
     let now = SystemClock.wall().as_secs();
     let restored = restore::restore((path, archive), replaces, data_dir, now, &mut |what| steps.done(&what))?;
-    server::successor::forget(data_dir)?;
+    succession::restored::forget(data_dir)?;
     let aside = describe_aside(restored.aside.as_ref());
     steps.done(&format!("put it into {}{aside}", data_dir.join("server").display()));
     steps.end();

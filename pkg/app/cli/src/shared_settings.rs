@@ -13,9 +13,10 @@ use config::settings::{self, SettingsAction};
 use config::store::StoreOutputFormat;
 use futures::future::LocalBoxFuture;
 
-use crate::admin;
+use crate::local_server::{self, LocalServer};
 use crate::local_service::until;
 use crate::output::{print_table, printable};
+use crate::{admin, saved_settings};
 
 const EARLIER: &str = "the server runs an earlier version of Coracle; upgrade all servers first";
 /// For the restarts of all servers.
@@ -30,14 +31,14 @@ pub fn run(action: SettingsAction) -> LocalBoxFuture<'static, anyhow::Result<()>
             SettingsAction::Set { pairs, file, admin } => {
                 change(&admin, settings::to_values(&pairs, file.as_ref())?).await
             }
-            SettingsAction::Unset { keys, admin } => change(&admin, settings::to_defaults(&keys)?).await,
+            SettingsAction::Unset { keys, admin } => change(&admin, settings::to_unset(&keys)?).await,
         }
     })
 }
 
 /// It is empty if the server has an earlier version, or the user is no administrator.
 pub async fn report(admin: &AdminOptions) -> anyhow::Result<SettingsReport> {
-    match raw::get(&admin::connect(admin).await?, SETTINGS_PATH).await {
+    match raw::get(&local_server::connect(admin).await?, SETTINGS_PATH).await {
         Err(kube::Error::Api(status)) if matches!(status.code, 403..=405) => Ok(SettingsReport::default()),
         answer => Ok(apimachinery::json::from_str(&answer.map_err(|error| anyhow!(raw::root_cause(&error)))?)?),
     }
@@ -49,8 +50,24 @@ pub fn print_differences(report: &SettingsReport) {
     }
 }
 
+async fn read(admin: &AdminOptions) -> anyhow::Result<SettingsReport> {
+    let text = raw::get(&local_server::connect(admin).await?, SETTINGS_PATH).await;
+    Ok(apimachinery::json::from_str(&text.map_err(|error| admin::explain(admin, error))?)?)
+}
+
+/// The store of a server that has not finished its start may be older than its saved copy.
+async fn read_or_saved(admin: &AdminOptions) -> anyhow::Result<SettingsReport> {
+    let Some(server) = local_server::in_trouble(admin).await else { return read(admin).await };
+    match read(admin).await {
+        Ok(report) if report.servers.iter().any(|it| it.name == server.name && it.ready_seconds.is_some()) => {
+            Ok(report)
+        }
+        _ => saved_settings::report(&server),
+    }
+}
+
 async fn list(admin: &AdminOptions, output: StoreOutputFormat) -> anyhow::Result<()> {
-    let report: SettingsReport = admin::get(admin, SETTINGS_PATH).await?;
+    let report = read_or_saved(admin).await?;
     match output {
         StoreOutputFormat::Json => println!("{}", serde_json::to_string_pretty(&report)?),
         StoreOutputFormat::Table => {
@@ -81,20 +98,72 @@ fn check_problems(report: &SettingsReport) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn change(admin: &AdminOptions, change: SettingsChange) -> anyhow::Result<()> {
-    let before = report(admin).await?;
-    let revision = match raw::send(&admin::connect(admin).await?, "POST", SETTINGS_PATH, &json!(change)).await {
-        Ok(revision) => revision.as_u64().context("the server's response has no revision")?,
-        Err(kube::Error::Api(status)) if status.code == 404 => bail!(EARLIER),
-        Err(kube::Error::Api(status)) => bail!("{}", status.message),
-        Err(error) => bail!("the server does not answer: {}", raw::root_cause(&error)),
-    };
-    for (key, value) in &change.values {
-        println!("{key}: {}", printable(&RULES.describe(key, value.as_ref())));
+/// A failure to store a change.
+enum StoreFailure {
+    Refused(anyhow::Error),
+    /// The server does not answer, or has no quorum.
+    Unavailable(anyhow::Error),
+}
+
+/// Returns the report from before the change, and the new revision.
+async fn store(admin: &AdminOptions, change: &SettingsChange) -> Result<(SettingsReport, u64), StoreFailure> {
+    use StoreFailure::{Refused, Unavailable};
+
+    let before = report(admin).await.map_err(Unavailable)?;
+    let client = local_server::connect(admin).await.map_err(Unavailable)?;
+    match raw::send(&client, "POST", SETTINGS_PATH, &json!(change)).await {
+        Ok(revision) => {
+            Ok((before, revision.as_u64().context("the server's response has no revision").map_err(Refused)?))
+        }
+        Err(kube::Error::Api(status)) if status.code == 404 => Err(Refused(anyhow!(EARLIER))),
+        Err(kube::Error::Api(status)) if status.code < 500 => Err(Refused(anyhow!("{}", status.message))),
+        Err(kube::Error::Api(status)) => Err(Unavailable(anyhow!("{}", status.message))),
+        Err(error) => Err(Unavailable(anyhow!("the server does not answer: {}", raw::root_cause(&error)))),
     }
+}
+
+/// A new value needs the cluster's checks, so only `unset` works without it.
+fn change_locally(admin: &AdminOptions, change: &SettingsChange, cause: anyhow::Error) -> anyhow::Result<()> {
+    let Some(server) = LocalServer::of(admin) else { return Err(cause) };
+    if change.values.values().any(Option::is_some) {
+        bail!("{cause:#}. Only list and unset work on a stopped server, or without a quorum");
+    }
+
+    saved_settings::unset(&server, change)?;
+    print_values(change, Some(&saved_settings::report(&server)?));
+    println!("The cluster cannot be asked: {}.", printable(&format!("{cause:#}")));
+    println!("Run `systemctl restart coracle`: this server then uses the change, and shares it when it has a quorum.");
+    Ok(())
+}
+
+/// Only the report from `after` the change tells the value of a key that is unset.
+fn print_values(change: &SettingsChange, after: Option<&SettingsReport>) {
+    for (key, value) in &change.values {
+        let row = after.map(|report| report.settings.iter().find(|row| row.key == *key));
+        let shown = match (value, row) {
+            (None, None) => "unset".to_owned(),
+            (None, Some(Some(row))) => format!("{}, from the files of {}", row.value, row.source),
+            _ => RULES.describe(key, value.as_ref()),
+        };
+        println!("{key}: {}", printable(&shown));
+    }
+}
+
+async fn change(admin: &AdminOptions, change: SettingsChange) -> anyhow::Result<()> {
+    let (before, revision) = match store(admin, &change).await {
+        Ok(stored) => stored,
+        Err(StoreFailure::Refused(error)) => return Err(error),
+        Err(StoreFailure::Unavailable(cause)) => return change_locally(admin, &change, cause),
+    };
+    let after = match change.values.values().any(Option::is_none) {
+        true => until(REPORT_LIMIT, async || tokio::time::timeout(REPORT_LIMIT, read(admin)).await?).await.ok(),
+        false => None,
+    };
+    print_values(&change, after.as_ref());
 
     if let (Some(old), Some(new)) = (before.value_of("vip"), change.values.get("vip"))
         && new.as_ref().is_none_or(|new| new.joined() != old)
+        && after.as_ref().is_none_or(|after| after.value_of("vip") != Some(old))
         && leads_to(admin, old)?
     {
         println!(
@@ -131,7 +200,7 @@ fn leads_to(admin: &AdminOptions, address: &str) -> anyhow::Result<bool> {
 /// While a server is down, no other one restarts.
 async fn wait(admin: &AdminOptions, revision: u64, are_all_up: bool) -> anyhow::Result<SettingsReport> {
     until(WAIT_LIMIT, async || {
-        let report: SettingsReport = tokio::time::timeout(REPORT_LIMIT, admin::get(admin, SETTINGS_PATH)).await??;
+        let report = tokio::time::timeout(REPORT_LIMIT, read(admin)).await??;
         for server in report.servers.iter().filter(|server| are_all_up || server.absence.is_none()) {
             let is_settled = server.pending.is_empty() || server.problem.is_some() || !are_all_up;
             ensure!(is_settled && server.revision >= revision, "server {} has not followed", server.name);

@@ -1,24 +1,32 @@
 //! `coracle status`: the servers of the cluster, and all of its problems.
 
-use admin_api::problem::{Problem, failures};
+use std::time::Duration;
+
+use admin_api::problem::failures;
 use admin_api::status::ClusterStatus;
 use anyhow::{bail, ensure};
 use config::joining::AdminOptions;
 use config::store::{StatusOptions, StoreOutputFormat};
 use futures::future::LocalBoxFuture;
-use health::{CheckDepth, ClusterHealth, NodeCount};
+use health::{CheckDepth, ClusterHealth, NodeCount, ServerOutage, Verdict, verdicts};
 use serde::Serialize;
 
-use crate::output::printable;
+use crate::local_server::{self, LocalServer};
+use crate::output::{printable, with_causes};
 use crate::volume::list::{VolumeRow, VolumeSummary};
-use crate::{admin, shared_settings};
+use crate::{admin, next_start, shared_settings};
+
+/// A server that takes longer to say that it lives is not just busy.
+const HANG_LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct StatusJson<'a> {
     #[serde(flatten)]
     cluster: &'a ClusterStatus,
-    all_problems: &'a [Problem],
+    all_problems: Vec<Verdict>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    checks_off: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     nodes: Option<NodeCount>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -51,13 +59,48 @@ pub fn run(options: &StatusOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
 }
 
 pub(crate) async fn check(admin: &AdminOptions) -> anyhow::Result<ClusterHealth> {
-    health::check(&admin::connect(admin).await?, CheckDepth::Fresh).await.map_err(|error| admin::explain(admin, error))
+    let check_with = async |client: client::Client| {
+        health::check(&client, CheckDepth::Fresh).await.map_err(|error| admin::explain(admin, error))
+    };
+    let Some(server) = local_server::in_trouble(admin).await else {
+        return check_with(admin::connect(admin).await?).await;
+    };
+
+    let Some(client) = server.client().await else {
+        // A server of an earlier version has no socket.
+        return match local_server::try_port(admin, "/livez", HANG_LIMIT).await {
+            Ok(client) => check_with(client).await,
+            Err(error) => Ok(outage_of(&server, admin).health(&server.name, &with_causes(&error))),
+        };
+    };
+    if tokio::time::timeout(HANG_LIMIT, client::raw::get(&client, "/livez")).await.is_err() {
+        return Ok(ServerOutage::Hanging.health(&server.name, "the server does not answer"));
+    }
+
+    let mut health = check_with(client).await?;
+    if failures(&health.status.problems).is_empty()
+        && let Err(error) = local_server::try_port(admin, "/livez", HANG_LIMIT).await
+    {
+        health.status.problems.push(ServerOutage::PortUnusable(with_causes(&error)).problem(&server.name));
+    }
+    Ok(health)
+}
+
+fn outage_of(server: &LocalServer, admin: &AdminOptions) -> ServerOutage {
+    // A mistake in the configuration ends a server before it knows where to leave its error.
+    let of_next_start = || next_start::check(&server.invocation).err().map(|error| with_causes(&error));
+    match server::local_access::last_error(&server.data_dir).or_else(of_next_start) {
+        Some(error) => ServerOutage::Failed(error),
+        None if LocalServer::running(admin).is_some() => ServerOutage::Starting,
+        None => ServerOutage::Stopped,
+    }
 }
 
 pub(crate) fn as_json(health: &ClusterHealth) -> serde_json::Result<String> {
     serde_json::to_string_pretty(&StatusJson {
         cluster: &health.status,
-        all_problems: &health.status.problems,
+        all_problems: verdicts(&health.status.problems).into_iter().map(Verdict::with_full_message).collect(),
+        checks_off: &health.checks_off,
         nodes: health.nodes,
         volumes: VolumeSummary::of(&health.volumes).rows,
         settings_differences: health.settings.differences(),
@@ -73,13 +116,23 @@ fn print(health: &ClusterHealth) {
     }
     print!("{}", VolumeSummary::of(&health.volumes));
     shared_settings::print_differences(&health.settings);
+    for checks in &health.checks_off {
+        println!("Checks that are off on {}.", printable(checks));
+    }
 
     if health.status.problems.is_empty() {
-        println!("No problem was found.");
+        println!(
+            "{}",
+            if health.checks_off.is_empty() { "No problem was found." } else { "The other checks found no problem." }
+        );
         return;
     }
     println!("\nProblems:");
-    for Problem { message, remedy, .. } in &health.status.problems {
-        println!("- {}\n  {}", printable(message), printable(remedy));
+    for Verdict { cause, evidence } in verdicts(&health.status.problems) {
+        println!("- {}", printable(&cause.message));
+        for seen in evidence {
+            println!("    also: {}", printable(&seen.message));
+        }
+        println!("  {}", printable(&cause.remedy));
     }
 }

@@ -16,7 +16,8 @@ use crate::{ServerOptions, config_keys};
 
 /// The cluster-wide flags, as they are declared.
 pub static RULES: LazyLock<RuleBook> = LazyLock::new(|| {
-    let mut book = RuleBook::default();
+    let mut book =
+        RuleBook { reaching_others: &["cluster-domain", "flannel-backend", "store-quota"], ..RuleBook::default() };
     for (key, flag, rules) in cluster_flags(&server_command()) {
         book.rules.insert(key.to_owned(), rules);
         let default = match flag.get_default_values() {
@@ -51,8 +52,8 @@ pub(crate) fn values_in(given: &GivenFlags) -> anyhow::Result<SettingValues> {
     let mut values = SettingValues::new();
     for (key, flag, rules) in cluster_flags(&server_command()) {
         let id = flag.get_id().as_str();
-        let texts: Vec<&OsString> = given.texts(id).iter().filter(|item| !is_local(item, &rules)).collect();
-        let value = match texts[..] {
+        let texts = given.texts(id);
+        let value = match texts {
             [] if given.texts(SWITCHED_OFF).iter().any(|off| off == key) => SettingValue::new(vec!["false".to_owned()]),
             [] => continue,
             // A shell may have the variables of AWS for another purpose.
@@ -68,12 +69,12 @@ pub(crate) fn values_in(given: &GivenFlags) -> anyhow::Result<SettingValues> {
 }
 
 impl ServerOptions {
-    /// The cluster-wide values in this server's own flags and files.
+    /// The cluster-wide values in this server's own flags and files, with the items that concern only its machine.
     pub fn own_settings(&self) -> anyhow::Result<SettingValues> {
         values_in(&self.given)
     }
 
-    /// These options with the cluster's `values` in place of [`Self::own_settings`], which are `own`. Files that come
+    /// These options with the cluster's `values` in place of the shared ones of its files, which are `own`. Files that come
     /// from elsewhere are written to `files`.
     pub fn with_settings(&self, own: &SettingValues, values: &SettingValues, files: &Path) -> anyhow::Result<Self> {
         if own == values {
@@ -111,6 +112,11 @@ impl ServerOptions {
         let flags = command.get_arguments().filter(|flag| flag.get().is_some_and(|ClusterScope(rules)| rules.is_file));
         let mut files = flags.flat_map(|flag| self.given.texts(flag.get_id().as_str()));
         files.any(|file| std::fs::metadata(file).is_ok_and(|found| found.file_type().is_fifo()))
+    }
+
+    /// Whether no server runs this part, so that its objects can go.
+    pub fn is_off_everywhere(&self, part: &str) -> bool {
+        self.off_everywhere.iter().any(|off| off == part)
     }
 
     /// Whether the retention was set, even to its default.
@@ -151,13 +157,13 @@ mod tests {
 
     #[test]
     fn a_server_keeps_its_machines_flags_beside_the_clusters() {
-        let cluster = parse("server --volume-backups --snapshot-retention=5 --disable=ingress,offline-secrets");
-        let options = parse("server --node-name=two --disable=peer-checks,dns --disable-snapshots");
+        let cluster = parse("server --volume-backups --snapshot-retention=5 --disable=ingress");
+        let options = parse("server --node-name=two --disable=peer-checks,dns,runtimes --disable-snapshots");
         let own = options.own_settings().unwrap();
         let merged = options.with_settings(&own, &cluster.own_settings().unwrap(), Path::new("unused")).unwrap();
 
         assert_eq!(merged.node.node_name.as_deref(), Some("two"));
-        assert_eq!(merged.disable, ["peer-checks", "ingress"]);
+        assert_eq!(merged.disable, ["peer-checks", "dns", "ingress"]);
         assert!(merged.volumes.volume_backups && !merged.snapshots.disable_snapshots);
         assert!(merged.has_snapshot_retention() && !options.has_snapshot_retention());
     }

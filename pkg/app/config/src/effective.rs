@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
-use cluster_settings::{SavedSettings, ServerDeclaration, SettingValue, SettingValues};
+use cluster_settings::plan::OwnSettings;
+use cluster_settings::{LocalUnset, SavedSettings, SettingValue, SettingValues};
 use sorting::{CollectTree as _, Sort as _};
 
 use crate::cluster_wide::RULES;
@@ -64,7 +65,7 @@ impl EffectiveSettings {
         Ok(effective)
     }
 
-    /// Adds the values that this machine's server has from its cluster. An edit since its last start wins.
+    /// Adds the values that this machine's server has from its cluster. An edit since its last start wins, unless it was refused.
     pub fn add_those_of_cluster(&mut self) {
         let path = |key: &str| self.values.get(key)?.texts.first().map(PathBuf::from);
         let (Some(data_dir), true) = (path("data-dir"), self.values.contains_key("cluster-cidr")) else { return };
@@ -75,28 +76,29 @@ impl EffectiveSettings {
         let mut now = SettingValues::new();
         for (key, value) in self.values.iter().filter(|(_, value)| value.is_given) {
             let Some(rules) = RULES.rules.get(key) else { continue };
-            let shared =
-                Vec::from_iter(value.texts.iter().filter(|item| !rules.local_items.contains(&item.as_str())).cloned());
-            match &shared[..] {
+            match &value.texts[..] {
                 [] => {}
                 [file] if rules.is_file => {
                     now.extend(SettingValue::read_file(file.as_ref()).map(|read| (key.clone(), read)))
                 }
-                _ => drop(now.insert(key.clone(), SettingValue::new(shared))),
+                _ => drop(now.insert(key.clone(), SettingValue::new(value.texts.clone()))),
             }
         }
 
-        let declaration =
-            ServerDeclaration { server: &saved.server, now: &now, before: Some(&saved.own), members: &[] };
-        let values = saved.record.with(declaration, &RULES).values_of(&saved.server, &RULES);
-        for (key, rules) in RULES.rules.iter().filter(|(key, _)| values.get(*key) != now.get(*key)) {
+        let own = OwnSettings::new(&saved.server, &now, Some(&saved), &saved.record, &RULES);
+        let record = LocalUnset::read(&data_dir).unwrap_or_default().applied_to(&saved.record, &saved.server, &RULES);
+        let values = own.start(&record, &RULES).wanted;
+        for (key, rules) in RULES.rules.iter().filter(|(key, _)| values.get(*key) != own.files.get(*key)) {
             let Some(FlagValue { texts, .. }) = self.values.get_mut(key) else { continue };
             texts.retain(|item| rules.local_items.contains(&item.as_str()));
             match values.get(key).or(RULES.defaults.get(key)) {
                 Some(_) if rules.is_file => {
                     texts.push(SavedSettings::files_directory(&data_dir).join(key).display().to_string())
                 }
-                Some(value) => texts.extend_from_slice(&value.texts),
+                Some(value) => {
+                    texts.retain(|item| !value.texts.contains(item));
+                    texts.extend_from_slice(&value.texts);
+                }
                 None => {}
             }
         }

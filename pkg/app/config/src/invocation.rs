@@ -40,7 +40,10 @@ impl ServiceInvocation {
     /// The servers and agents that run in our mount namespace; containers may run clusters, too.
     pub fn running() -> Vec<Self> {
         let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        processes.filter_map(|process| Self::of_process(&process.path())).collect()
+        // `coracle server --cluster-reset` looks like one.
+        let own = std::process::id().to_string();
+        let others = processes.filter(|process| process.file_name() != *own);
+        others.filter_map(|process| Self::of_process(&process.path())).collect()
     }
 
     fn of_process(process: &Path) -> Option<Self> {

@@ -267,9 +267,9 @@ pub struct ServerOptions {
     /// built-in-pods (the pods of DNS and the gateway under another network plugin),
     /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
     /// and tokens on disk, to start them while no server answers), spare-pods (a Deployment's pod on a lost node gets another
-    /// one at once)
+    /// one at once). In a machine's flags and files, dns, proxy, network-policy and ingress concern only that machine
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = PARTS, help_heading = "Parts")]
-    #[arg(add = CLUSTER.except(&["offline-secrets", "peer-checks"]))]
+    #[arg(add = CLUSTER.except(&["dns", "ingress", "network-policy", "offline-secrets", "peer-checks", "proxy"]))]
     pub disable: Vec<String>,
     /// Parts that agents leave out from their next start, whatever their own flags say: dns, network-policy, proxy
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "network-policy", "proxy"], help_heading = "Parts")]
@@ -277,6 +277,8 @@ pub struct ServerOptions {
     pub disable_on_agents: Vec<String>,
     #[arg(skip)]
     pub is_rehearsal: bool,
+    #[arg(skip)]
+    pub off_everywhere: Vec<String>,
 }
 
 impl ServerOptions {

@@ -16,6 +16,9 @@ use crate::joining::AdminOptions;
 use crate::store::StoreOutputFormat;
 use crate::{Cli, config_file, config_keys, k3s};
 
+/// The parts that a command cannot disable for all servers.
+const ONLY_IN_FILES: [&str; 2] = ["offline-secrets", "peer-checks"];
+
 #[derive(Clone, Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct SettingsOptions {
@@ -57,7 +60,7 @@ pub enum SettingsAction {
         #[command(flatten)]
         admin: AdminOptions,
     },
-    /// Give settings their defaults on all servers
+    /// Take back `set`, so that the servers' files or the defaults hold. It also works on a stopped server
     Unset {
         /// The keys
         #[arg(value_name = "KEY", required = true)]
@@ -88,7 +91,7 @@ pub fn to_values(pairs: &[String], file: Option<&PathBuf>) -> anyhow::Result<Set
             ensure!(k3s::boolean(&texts.join(",")).is_some(), "{key} is either true or false");
         }
         let is_empty = matches!(value, ConfigValue::Texts(texts) if texts.concat().is_empty());
-        ensure!(!is_empty, "{key} has no value; `coracle settings unset {key}` gives it its default");
+        ensure!(!is_empty, "{key} has no value; `coracle settings unset {key}` takes a command back");
     }
     let values = cluster_wide::values_in(&flags_of(&settings)?)?;
     ensure!(!values.is_empty(), "nothing to change: no key is a setting of the cluster");
@@ -96,7 +99,7 @@ pub fn to_values(pairs: &[String], file: Option<&PathBuf>) -> anyhow::Result<Set
 }
 
 /// The change of `coracle settings unset`.
-pub fn to_defaults(keys: &[String]) -> anyhow::Result<SettingsChange> {
+pub fn to_unset(keys: &[String]) -> anyhow::Result<SettingsChange> {
     let mut change = SettingsChange { values: Default::default() };
     for key in keys {
         if let Some(problem) = config_keys::unknown(&Cli::command(), key) {
@@ -141,7 +144,7 @@ fn flags_of(settings: &Settings) -> anyhow::Result<GivenFlags> {
         for text in given.texts(flag.get_id().as_str()).iter().map(|text| text.to_string_lossy()) {
             check_scope(key)?;
             let rules = &RULES.rules[key];
-            ensure!(!rules.local_items.contains(&&*text), "{key}: {text} is a setting of each machine");
+            ensure!(key != "disable" || !ONLY_IN_FILES.contains(&&*text), "{key}: {text} is a setting of each machine");
             ensure!(!rules.is_file || PathBuf::from(&*text).is_file(), "{key}: {text} is no file on this machine");
         }
     }
@@ -155,11 +158,11 @@ mod tests {
     #[test]
     fn keys_that_k3s_has_too_can_be_unset() {
         for key in ["disable", "flannel-backend"] {
-            let change = to_defaults(&[key.to_owned()]).unwrap();
+            let change = to_unset(&[key.to_owned()]).unwrap();
             assert!(change.values.len() == 1 && change.values[key].is_none(), "{key}");
         }
 
-        let refusal = to_defaults(&["kube-apiserver-arg".to_owned()]).err().unwrap().to_string();
+        let refusal = to_unset(&["kube-apiserver-arg".to_owned()]).err().unwrap().to_string();
         assert!(refusal.contains("is a key of k3s"), "{refusal}");
     }
 

@@ -37,7 +37,7 @@ pub struct SnapshotOptions {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct ResetOptions {
-    /// Make this server the only member of the cluster, keep its data, then exit. Use it when most servers are lost for
+    /// Make this server the only member of the cluster, keep its data, then exit. A running server restarts. Use it when most servers are lost for
     /// good
     #[arg(long, add = MACHINE)]
     pub cluster_reset: bool,

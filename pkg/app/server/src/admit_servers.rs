@@ -203,7 +203,7 @@ impl ClusterAdminApi for JoinApi {
     }
 
     async fn problems(&self) -> Vec<Problem> {
-        self.keys.problems.of_all().await
+        self.keys.problems.of_all(self.keys.admin.get()).await
     }
 
     async fn keys(&self) -> ApiResult<Value> {

@@ -1,7 +1,7 @@
 //! The loops that save snapshots and send them and the changes to the bucket.
 
 use backup::schedule::{self, SnapshotSchedule};
-use client::recorder::{EventType, ObjectReference};
+use client::recorder::EventType;
 use client::{Client, Recorder};
 use component_base::Shutdown;
 use config::ServerOptions;
@@ -28,14 +28,7 @@ pub fn start(
     }
 
     let recorder = Recorder::new(client, "coracle", keeper.node(), shutdown);
-    let node = ObjectReference {
-        kind: Some("Node".to_owned()),
-        api_version: Some("v1".to_owned()),
-        name: Some(keeper.node().to_owned()),
-        // The kubelet's Events also have the node's name here.
-        uid: Some(keeper.node().to_owned()),
-        ..ObjectReference::default()
-    };
+    let node = node_conditions::reference(keeper.node());
     let report = move |reason: &str, message: &str| recorder.event(&node, EventType::Warning, reason, message);
     let flags = &options.snapshots;
     let sending = &options.offsite;

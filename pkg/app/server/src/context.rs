@@ -32,6 +32,10 @@ pub struct ServerContext {
     pub failed_manifests: watch::Sender<Vec<String>>,
     /// The NetworkPolicies for which the pods of DNS wait.
     pub awaited_policies: watch::Sender<std::collections::BTreeSet<client::ObjectKey>>,
+    pub gateway_ports: watch::Sender<Vec<gateway::PortState>>,
+    pub copies: Arc<membership::copied_server::CopyFindings>,
+    /// A server of another cluster that wants this one's virtual addresses.
+    pub stranger: watch::Sender<Option<IpAddr>>,
     pub node_name: String,
     /// The addresses of the node at the start.
     pub first_ips: PerFamily<IpAddr>,
@@ -90,8 +94,11 @@ impl ServerContext {
             explicit_token: given.is_some(),
             current_options: Arc::new(options.clone()).into(),
             controllers_pause: Arc::default(),
+            copies: Arc::default(),
+            stranger: watch::Sender::default(),
             failed_manifests: watch::Sender::default(),
             awaited_policies: watch::Sender::default(),
+            gateway_ports: watch::Sender::default(),
             options: Arc::new(options),
         })
     }

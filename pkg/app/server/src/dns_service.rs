@@ -11,16 +11,21 @@ use tokio::sync::watch;
 
 use crate::elected_loops::is_disabled;
 
-/// Maintains the Service, and returns whether it is ours. With `--disable dns`, it removes the one of an earlier start.
-pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) -> watch::Receiver<Option<bool>> {
-    let (is_ours, receiver) = watch::channel(None);
-    if is_disabled(options, "dns") {
-        let stop = shutdown.clone();
-        shutdown.spawn(async move {
-            if let Some(Err(error)) = stop.race(dns::service::remove(&admin)).await {
+/// If DNS is off on all servers, removes the Service of an earlier start.
+pub fn remove_unused(options: &ServerOptions, admin: Client, shutdown: &Shutdown) {
+    if options.is_off_everywhere("dns") {
+        shutdown.spawn_until_triggered(async move {
+            if let Err(error) = dns::service::remove(&admin).await {
                 tracing::warn!(%error, "cannot remove the Service kube-system/kube-dns; delete it to free its address");
             }
         });
+    }
+}
+
+/// Maintains the Service, and returns whether it is ours. With `--disable dns`, it leaves that to other servers.
+pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) -> watch::Receiver<Option<bool>> {
+    let (is_ours, receiver) = watch::channel(None);
+    if is_disabled(options, "dns") {
         return receiver;
     }
     let config = dns::service::DnsServiceConfig {

@@ -158,7 +158,7 @@ fn spare_pods(options: &ServerOptions) -> Option<controller::SparePods> {
 fn load_balancer(options: &ServerOptions) -> Option<LoadBalancerSettings> {
     let tcp = options.tcp_ports().map(|port| HostPort::new(port, "TCP"));
     let ports = tcp.chain(agent::node::udp_ports(&options.node).map(|port| HostPort::new(port, "UDP")));
-    let ingress_class = (!is_disabled(options, "ingress")).then_some("coracle");
+    let ingress_class = (!options.is_off_everywhere("ingress")).then_some("coracle");
     (!is_disabled(options, "servicelb")).then(|| LoadBalancerSettings {
         reserved: ports.collect(),
         ingress_class,

@@ -45,14 +45,15 @@ pub fn start(
         peers: node.peers.clone(),
         has_detour: true,
         has_routes,
+        ports: context.gateway_ports.clone(),
     };
     data_plane::start(|| supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone())));
     receiver
 }
 
-/// With `--disable ingress`, removes the classes and the Service of an earlier start.
-pub fn remove_unused_classes(context: &ServerContext, admin: Client, shutdown: &Shutdown) {
-    if !is_disabled(&context.options, "ingress") {
+/// If no server has a gateway, removes the classes and the Service of an earlier start.
+pub fn remove_unused_classes(options: &config::ServerOptions, admin: Client, shutdown: &Shutdown) {
+    if !options.is_off_everywhere("ingress") {
         return;
     }
     let stop = shutdown.clone();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::json;
 use apiserver::KubeletDialer;
-use client::{Api, Client, EventType, Recorder};
+use client::{Api, Client, Recorder};
 use component_base::Shutdown;
 use component_base::clock::until_beat;
 use component_base::task::supervise;
@@ -15,6 +15,7 @@ use failover::node_faults::{DUPLICATE_MACHINE, KUBELET_UNREACHABLE};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
+use node_conditions::{CheckResult, ConditionUpdate};
 use serde_json::Value;
 use sorting::Sort as _;
 use storage::Storage;
@@ -173,26 +174,13 @@ impl KubeletChecks {
 
     /// A Node has the condition only while the fault lasts.
     async fn set_condition(&self, node: &Value, kind: &str, message: Option<&str>) -> kube::Result<()> {
-        let current = true_condition(node, kind);
-        if current == message {
+        if true_condition(node, kind) == message {
             return Ok(());
         }
 
-        let mut change = match message {
-            Some(message) => json!({ "type": kind, "status": "True", "reason": kind, "message": message }),
-            None => json!({ "type": kind, "$patch": "delete" }),
-        };
-        if current.is_none() {
-            change["lastTransitionTime"] = apimachinery::time::now_rfc3339().into();
-        }
-        let patch = json!({ "status": { "conditions": [change] } });
-        let written =
-            self.nodes().patch_status(node.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await?;
-
-        if let Some(message) = message {
-            self.recorder.event(&client::recorder::reference(&written), EventType::Warning, kind, message);
-        }
-        Ok(())
+        let node = self.nodes().get(node.name()).await?;
+        let result = message.map(|cause| CheckResult::Failed(cause.to_owned()));
+        ConditionUpdate::new(&node, kind, result).write(&self.admin, &self.recorder).await.map(drop)
     }
 
     fn nodes(&self) -> Api<Node> {

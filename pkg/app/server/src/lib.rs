@@ -28,6 +28,7 @@ mod keys;
 mod kubeconfig;
 mod kubelet_checks;
 mod kubelet_routes;
+pub mod local_access;
 mod local_node;
 pub mod loops;
 mod lossy_links;
@@ -35,12 +36,14 @@ mod monitoring;
 mod moves;
 mod network_admission;
 mod open_store;
+mod own_cluster;
 mod peer_topic;
 mod pod_admission;
 mod problems;
 pub mod quota_usage;
 mod readiness;
 mod remove_deleted_servers;
+mod rivals;
 mod running;
 mod security;
 mod settings;
@@ -48,7 +51,6 @@ mod silent_nodes;
 mod snapshots;
 mod store_metrics;
 mod store_report;
-pub mod successor;
 mod token_signer;
 mod virtual_addresses;
 mod volume_copies;
@@ -61,6 +63,7 @@ use agent::node::LocalNode;
 use component_base::Shutdown;
 use config::ServerOptions;
 use futures::future::LocalBoxFuture;
+use membership::copied_server::CopyRefusal;
 use membership::{reset, warn_if_even};
 use tokio::net::TcpListener;
 
@@ -78,14 +81,25 @@ use crate::virtual_addresses::VirtualAddresses;
 
 pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
+        let data_dir = options.common.data_dir.clone();
+        let outcome = serve(options).await;
+        if let Err(error) = &outcome {
+            local_access::note_error(&data_dir, error).await;
+        }
+        outcome
+    })
+}
+
+fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
         let started = Instant::now();
         host::restart::reap_earlier_children();
         let mut options = options.with_implied();
-        let redirection = successor::follow_rejoin(&mut options)?;
-        if let Some(successor) = successor::awaited(&options.common.data_dir).await? {
-            successor.direct(&mut options);
-        }
+        let redirection = own_cluster::follow_rejoin(&mut options)?;
+        own_cluster::follow_successor(&mut options).await?;
         host::k3s_directory::refuse(&options.common.data_dir)?;
+        let addresses = VirtualAddresses::default();
+        own_cluster::find_at_vip(&mut options, &addresses.heartbeats).await?;
         let (settings, options) = StartSettings::find(options).await?;
 
         let stages = ShutdownStages::default();
@@ -93,6 +107,10 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
             check(&options, &settings, &stages.api).await?;
         let joining = join_cluster::begin(&options, &node.name, settings.has_joined).await?;
         let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
+        if let Some(refusal) = CopyRefusal::find(&context.options.common.data_dir) {
+            drop((listener, peer_listener));
+            return rivals::stand_aside(&context, refusal, runnable_node).await;
+        }
         if joining.is_some() {
             settings.save_for_join(&context.pki.secret_keys())?;
         }
@@ -105,7 +123,7 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
         if let Some(redirection) = redirection {
             redirection.complete(&context.options.common.data_dir)?;
         }
-        successor::forget(&context.options.common.data_dir)?;
+        succession::restored::forget(&context.options.common.data_dir)?;
         store_metrics::register_all(&storage);
         let members = storage.member_ids().len();
         warn_if_even(storage.voter_ids().len());
@@ -117,6 +135,7 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
             storage: storage.clone(),
             rotations: rotations.clone(),
             links: links.clone(),
+            auditor: security.auditor.clone(),
         };
         let keys = KeysApi {
             settings: SettingsPeers::new(
@@ -150,9 +169,9 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
         // The kubeconfig must exist when the server reports that it is ready.
         kubeconfig::write(&context.options, &context.pki)?;
         server.follow_quorum();
+        local_access::serve(&context.options.common.data_dir, server.clone(), &stages.api);
         let admin = clients::admin(&server);
         problems::metrics::start(admin.clone(), &stages.loops);
-        let addresses = VirtualAddresses::default();
         let running = RunningServer {
             context: &context,
             server: &server,
@@ -201,7 +220,7 @@ async fn check(
     // Otherwise the machine may be in a new network, and only a running cluster can change the addresses.
     let names_interface = options.virtual_addresses.vip_interface.is_some();
     if names_interface || virtual_addresses::KEYS.iter().any(|key| settings.is_new(key)) {
-        virtual_addresses::check(options, &node.ips).await?;
+        virtual_addresses::check(settings.proposed.as_deref().unwrap_or(options), &node.ips).await?;
     }
     let runnable_node = match options.disable_agent {
         true => None,

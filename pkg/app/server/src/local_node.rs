@@ -88,18 +88,22 @@ pub fn start_metadata(node: &LocalNode, client: Client, shutdown: &Shutdown) {
         let silent = node.silent_nodes.clone();
         move || silent_nodes::publish(informers.clone(), name.clone(), silent.clone())
     });
-    supervise("node role", shutdown, move || label_role(client.clone(), informers.clone(), name.clone()));
+    let lacks_gateway = node.is_disabled("ingress");
+    supervise("node role", shutdown, move || {
+        label_role(client.clone(), informers.clone(), name.clone(), lacks_gateway)
+    });
 }
 
-async fn label_role(client: Client, informers: Informers, name: String) -> anyhow::Result<()> {
+async fn label_role(client: Client, informers: Informers, name: String, lacks_gateway: bool) -> anyhow::Result<()> {
     let mut changes = informers.get::<Node>(WatchScope::object("", &name)).subscribe();
     let nodes: Api<Node> = Api::all(client);
-    let patch = apimachinery::tree::json!({"metadata": {"labels": {CONTROL_PLANE_LABEL: "true"}}});
     while let Some(change) = changes.next().await {
-        let has_label =
-            |node: &Node| node.metadata.labels.as_ref().is_some_and(|l| l.contains_key(CONTROL_PLANE_LABEL));
-        if change.new.is_some_and(|node| !has_label(&node)) {
-            nodes.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
+        let Some(node) = change.new else { continue };
+        for (label, is_wanted) in [(gateway::ABSENCE_LABEL, lacks_gateway), (CONTROL_PLANE_LABEL, true)] {
+            if node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label)) != is_wanted {
+                let patch = apimachinery::tree::json!({"metadata": {"labels": {label: is_wanted.then_some("true")}}});
+                nodes.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
+            }
         }
     }
     Ok(())

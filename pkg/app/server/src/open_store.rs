@@ -52,6 +52,7 @@ pub async fn open(
             name: context.node_name.clone(),
             server: Arc::new(server),
             client: Arc::new(client),
+            copies: context.copies.clone(),
         });
     }
     config.encryption = storage::Encryption { prefix: registry::SECRET_KEYS, keys: context.pki.secret_keys() };
@@ -73,7 +74,9 @@ pub async fn open(
     }
     // A refused join must leave no file behind.
     context.earlier_flags.save(&options.common.data_dir);
-    if options.member.non_voting && storage.voter_ids().contains(&storage.node_id()) {
+    // The only voter has taken over by a reset.
+    let voters = storage.voter_ids();
+    if options.member.non_voting && voters.len() > 1 && voters.contains(&storage.node_id()) {
         tracing::warn!(
             "this server has a vote and keeps it; for --non-voting, run `coracle server remove`, then `coracle machine rejoin`"
         );

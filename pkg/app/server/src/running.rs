@@ -23,7 +23,7 @@ use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
 use crate::{
     addons, backup_leader, backups, clients, daemon_sets, dns_service, elected_loops, ingress, keys, kubelet_checks,
-    kubelet_routes, local_node, monitoring, moves, readiness, remove_deleted_servers, successor,
+    kubelet_routes, local_node, monitoring, moves, readiness, remove_deleted_servers, rivals,
 };
 
 /// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
@@ -79,8 +79,9 @@ impl RunningServer<'_> {
         let restarts = tokio::select! {
             biased;
             signal = &mut signal => signal.map(|()| false),
+            refused = rivals::wait_until_refused(self.context, self.storage) => refused.map(|()| true),
             removed = wait_until_removed(self.storage) => Err(removed.into()),
-            outcome = self.start(node, started) => outcome.map(|()| true),
+            outcome = self.start(node, started) => outcome.or_else(|error| self.retry_with_newer_settings(error)).map(|()| true),
         };
 
         if !matches!(restarts, Ok(true)) {
@@ -88,6 +89,15 @@ impl RunningServer<'_> {
         }
         self.stop(machine).await;
         if restarts? && signal.now_or_never().is_none() { host::restart::now() } else { Ok(()) }
+    }
+
+    /// The cluster may have dropped the setting that has made the start fail.
+    fn retry_with_newer_settings(&self, error: anyhow::Error) -> anyhow::Result<()> {
+        if self.keys.admin.get().is_some() || !matches!(self.keys.settings.save_newer(), Ok(true)) {
+            return Err(error);
+        }
+        tracing::warn!("restarting for new settings of the cluster, after this error: {error:#}");
+        Ok(())
     }
 
     /// Returns when the server has to restart for new settings or a restored cluster, or with the reason to stop.
@@ -116,8 +126,9 @@ impl RunningServer<'_> {
         // From here on, `/readyz` passes.
         self.keys.admin.get_or_init(|| self.admin.clone());
         service::notify("READY=1");
+        let data_dir = &self.context.options.common.data_dir;
         tokio::select! {
-            outcome = successor::watch(self.storage, &self.context.options.common.data_dir) => outcome,
+            outcome = succession::restored::watch(self.storage, registry::SECRET_KEYS, data_dir) => Ok(outcome?),
             outcome = self.follow(settings) => outcome,
         }
     }
@@ -181,6 +192,8 @@ impl RunningServer<'_> {
             self.keys.rotations.adopt_key_file(self.admin.clone(), shutdown);
         }
         kubelet_checks::start(self.server, self.storage.clone(), self.admin.clone(), shutdown);
+        let data_dir = self.context.options.common.data_dir.clone();
+        succession::takeover::start(self.admin.clone(), self.storage.clone(), data_dir, shutdown);
         remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
         monitoring::start_services(&self.context.options, self.storage, &self.admin, shutdown);
         if !self.context.options.disable_apiserver {
@@ -189,7 +202,6 @@ impl RunningServer<'_> {
             addons::start(self.context, &self.admin, shutdown)?;
             let is_dns_ours = dns_service::start(&self.context.options, self.admin.clone(), shutdown);
             daemon_sets::start(self.context, is_dns_ours, &self.admin, shutdown);
-            ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
         }
         Ok(())
     }
@@ -200,6 +212,11 @@ impl RunningServer<'_> {
         backups::start(&self.snapshots, &options, self.admin.clone(), shutdown, &self.stages.archive.current())?;
         backup_leader::start(self.context, self.storage.clone(), self.keys.settings.clone(), shutdown)?;
         crate::settings::pod_network::start_orders(&options.node, self.storage.clone(), self.admin.clone(), shutdown);
+        if !options.disable_apiserver {
+            dns_service::remove_unused(&options, self.admin.clone(), shutdown);
+            daemon_sets::remove_unused(&options, &self.admin, shutdown);
+            ingress::remove_unused_classes(&options, self.admin.clone(), shutdown);
+        }
         elected_loops::start(self.context, self.server, self.node, self.storage, &self.links, shutdown)
     }
 

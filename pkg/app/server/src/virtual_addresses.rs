@@ -8,6 +8,7 @@ use client::{Informer, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise_to_end;
 use config::ServerOptions;
+use failover::node_faults::{self, PODS_UNREACHABLE};
 use failover::suspicion::is_cut_off;
 use families::PerFamily;
 use k8s_openapi::api::core::v1::Node;
@@ -47,6 +48,8 @@ pub async fn check(options: &ServerOptions, node_ips: &PerFamily<IpAddr>) -> any
 /// This server's part in holding the addresses.
 #[derive(Default)]
 pub struct VirtualAddresses {
+    /// Is triggered when the heartbeats begin.
+    pub heartbeats: Shutdown,
     fitness: watch::Sender<HolderEligibility>,
     can_hand_over: watch::Sender<bool>,
 }
@@ -65,10 +68,14 @@ impl VirtualAddresses {
         let options = context.current_options();
         let flags = &options.virtual_addresses;
         self.can_hand_over.send_replace(false);
+        self.heartbeats.trigger();
+        context.stranger.send_replace(None);
         if !flags.is_used() || options.disable_apiserver || flags.check(&options, &context.node_ips.borrow()).is_err() {
             return;
         }
         let config = virtual_ip::Config {
+            cluster: storage.cluster_id(),
+            stranger: context.stranger.clone(),
             fitness: self.fitness.subscribe(),
             can_hand_over: self.can_hand_over.clone(),
             has_others: !storage.is_alone(),
@@ -108,7 +115,8 @@ async fn follow_fitness(
     let mut has_api = false;
     loop {
         // The routes of a server that is cut off from the pod network lead nowhere.
-        let is_connected = !own_node.store().list().iter().any(|node| is_cut_off(node));
+        let is_connected =
+            !own_node.store().list().iter().any(|node| is_cut_off(node) || node_faults::has(node, PODS_UNREACHABLE));
         let has_routes = *routes.borrow_and_update() && is_connected;
         let standing = links.borrow_and_update().standing;
         fitness.send_modify(|fitness| *fitness = HolderEligibility { has_routes, has_api, standing, ..*fitness });

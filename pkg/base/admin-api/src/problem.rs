@@ -43,7 +43,7 @@ impl Problem {
 
     /// A check that could not run has not passed.
     pub fn unchecked(area: &str, what: &str, why: &str) -> Self {
-        let remedy = "Repair or upgrade the servers, and ask again as the administrator.";
+        let remedy = "Repair or upgrade the servers, then run `coracle status` as root on one of them.";
         Self::new(area, "NotChecked", "", format!("{what} cannot be checked: {why}"), remedy)
     }
 

@@ -54,9 +54,12 @@ pub enum BackupStatus {
     },
 }
 
+/// A single server may have no name in the store.
+pub const UNNAMED: &str = "(this server)";
 const STORE_REMEDY: &str = "`coracle store status` has the details. See \"Health of the store\" in docs/backup.md.";
-const ABSENCE_REMEDY: &str = "Start Coracle on that machine and read its log, or remove the server. If servers have new \
-    addresses, run `coracle reconnect ADDRESS...` with them on this server.";
+const ABSENCE_REMEDY: &str = "Start that machine, or run `systemctl restart coracle` on it; `coracle status` there says why it \
+    has stopped. If it is gone for good, run `coracle machine remove NAME`. If servers have new addresses, run \
+    `coracle reconnect ADDRESS...` with them on this server.";
 const BACKUP_REMEDY: &str = "Remove the cause, then run `coracle snapshot save`. See docs/backup.md.";
 
 fn serialize_failures<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok, S::Error> {
@@ -106,7 +109,12 @@ impl ServerStatus {
             Some(own) if store.problem_of(&self.name, own).is_some() => ("StoreFailing", STORE_REMEDY),
             Some(_) => ("ServerNotReady", "If this lasts, read that server's log: `journalctl --unit=coracle`."),
         };
-        server_problem(reason, &self.name, format!("{}: {}", self.name, self.state), remedy)
+        server_problem(
+            reason,
+            &self.name,
+            format!("{}: {}", self.name, self.state),
+            &remedy.replace("NAME", &self.name),
+        )
     }
 
     /// `doubt` is why the server may be unready although its own report is fine.
@@ -121,7 +129,7 @@ impl ServerStatus {
             }
         };
         Self {
-            name: text(&member.name).unwrap_or_else(|| "(this server)".to_owned()),
+            name: text(&member.name).unwrap_or_else(|| UNNAMED.to_owned()),
             address: text(&member.address).unwrap_or_else(|| "-".to_owned()),
             role: role_of(member),
             version: own.and_then(|own| text(own.version.as_ref()?)),
@@ -154,7 +162,8 @@ impl ClusterStatus {
         let mut problems: Vec<_> = group.warnings.iter().map(of_store).collect();
         if !has_leader {
             let message = format!("there is no leader: nothing can be written until {quorum} servers work together");
-            let remedy = "Start the other servers. If they are lost for good, stop this one and run `coracle server --cluster-reset`.";
+            let remedy =
+                "Start the other servers. If they are off for good, run `coracle server --cluster-reset` here.";
             problems.push(server_problem("NoLeader", "", message, remedy));
         }
         for server in &mut servers {
@@ -224,11 +233,17 @@ impl fmt::Display for ClusterStatus {
         }
         let voters = self.servers.iter().filter(|server| server.votes()).count();
         if voters > 0 && voters % 2 == 0 {
-            let fewer = voters - 1;
-            writeln!(
-                f,
-                "{voters} servers vote: they tolerate no more failures than {fewer}. An odd number is better."
-            )?;
+            let advice = match voters {
+                2 => "Add a third, or give one `non-voting: true`: see \"Two machines\" in docs/cluster.md.",
+                _ => "An odd number is better.",
+            };
+            writeln!(f, "{voters} servers vote: they tolerate no more failures than {}. {advice}", voters - 1)?;
+        }
+        if voters == 1
+            && let Some(voter) = self.servers.iter().find(|server| server.votes())
+            && let Some(second) = self.servers.iter().find(|server| server.role == "non-voting")
+        {
+            writeln!(f, "If {} is lost, run `coracle server --cluster-reset` on {}.", voter.name, second.name)?;
         }
         if self.rehearsal {
             writeln!(f, "This cluster is a rehearsal: it makes no backups, and only reads the bucket.")?;

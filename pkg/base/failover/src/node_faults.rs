@@ -45,6 +45,25 @@ pub const KUBELET_UNREACHABLE: &str = "KubeletUnreachable";
 pub const DUPLICATE_MACHINE: &str = "DuplicateMachine";
 pub const RUNTIME_UNRESPONSIVE: &str = "RuntimeUnresponsive";
 pub const DISK_UNWRITABLE: &str = "DiskUnwritable";
+pub const PODS_CANNOT_START: &str = "PodsCannotStart";
+pub const PODS_UNREACHABLE: &str = "PodsUnreachable";
+pub const PODS_CANNOT_REACH_SERVICES: &str = "PodsCannotReachServices";
+
+/// The reasons of a condition whose status is `Unknown`.
+pub const CHECK_OFF: &str = "Disabled";
+pub const CHECK_NOT_RUN: &str = "NotRun";
+/// In a condition's message, this comes before a remedy that only the node knows.
+pub const REMEDY_MARK: &str = " Remedy: ";
+
+impl NodeFault {
+    /// The cause and the remedy, from the message of the condition.
+    pub fn explain<'m>(&self, node: &str, message: &'m str) -> (&'m str, String) {
+        match message.split_once(REMEDY_MARK) {
+            Some((cause, remedy)) => (cause.trim_end_matches('.'), remedy.to_owned()),
+            None => (message, self.remedy.replace("NAME", node)),
+        }
+    }
+}
 
 const fn network(condition: &'static str, new_pods: NewPods, remedy: &'static str) -> NodeFault {
     NodeFault { condition, is_network: true, new_pods, remedy }
@@ -55,6 +74,8 @@ const fn machine(condition: &'static str, new_pods: NewPods, remedy: &'static st
 }
 
 const CHECK_CONFIG: &str = "Run `coracle check-config` on that machine, and read its log.";
+const FIND_NETWORK_CHANGE: &str = "Undo the last change of that machine's firewall, routes or sysctls; the node notices that by \
+    itself. To see its rules, run `nft list ruleset && ip rule && ip route` there.";
 
 pub const ALL: &[NodeFault] = &[
     network(
@@ -68,19 +89,23 @@ pub const ALL: &[NodeFault] = &[
         NewPods::Unaffected,
         "If both machines run, open that port between them, in both directions.",
     ),
+    network(POD_MTU_TOO_LARGE, NewPods::Unaffected, "Run `coracle settings set pod-mtu=SIZE`, or repair the path."),
     network(
-        POD_MTU_TOO_LARGE,
+        ADDRESS_CONFLICT,
         NewPods::Unaffected,
-        "Run `coracle settings set pod-mtu=SIZE` with that size, or repair the path.",
+        "Change one of the two addresses. `coracle kubectl get nodes -o wide` lists those of the nodes.",
     ),
-    network(ADDRESS_CONFLICT, NewPods::Unaffected, "Change one of the two addresses."),
     network(DNS_UNAVAILABLE, NewPods::PreferOthers, CHECK_CONFIG),
     network(
         LINK_LOSES_PACKETS,
         NewPods::Unaffected,
-        "Check that machine's cable and switch port, and limits on pings.",
+        "Check that machine's cable and switch port, and limits on pings. `ip -s link` there counts the errors.",
     ),
-    network(DNS_STAND_INS_UNREACHABLE, NewPods::Unaffected, "Allow TCP and UDP 10053 between these nodes."),
+    network(
+        DNS_STAND_INS_UNREACHABLE,
+        NewPods::Unaffected,
+        "Allow TCP and UDP 10053 between these nodes. `nft list ruleset` on each shows its rules.",
+    ),
     network(NETWORK_POLICIES_OUTDATED, NewPods::PreferOthers, CHECK_CONFIG),
     // The node asks through other nodes meanwhile, so its pods are no worse off than theirs.
     network(
@@ -89,7 +114,11 @@ pub const ALL: &[NodeFault] = &[
         "Name a working DNS server in that file, and allow port 53 to it. Without any, set `resolv-conf: /dev/null`.",
     ),
     network(SERVICE_PROXY_UNAVAILABLE, NewPods::PreferOthers, CHECK_CONFIG),
-    network(KUBELET_UNREACHABLE, NewPods::Unaffected, "Open that port for the servers, and read the machine's log."),
+    network(
+        KUBELET_UNREACHABLE,
+        NewPods::Unaffected,
+        "Open that port for the servers. `nft list ruleset` on NAME shows its rules.",
+    ),
     machine(
         DUPLICATE_MACHINE,
         NewPods::Unaffected,
@@ -103,8 +132,16 @@ pub const ALL: &[NodeFault] = &[
     machine(
         DISK_UNWRITABLE,
         NewPods::StayAway,
-        "If it is full, free space. Otherwise repair or replace it: `dmesg` on the machine shows its errors.",
+        "If it is full, free space: see `df -h` on NAME. Otherwise repair or replace it: `dmesg` on the machine shows its errors.",
     ),
+    machine(
+        PODS_CANNOT_START,
+        NewPods::StayAway,
+        "Repair what the error names; the node notices that by itself. Workloads replace their waiting pods elsewhere after \
+         `coracle kubectl delete pods -A --wait=false --field-selector=spec.nodeName=NAME,status.phase=Pending`.",
+    ),
+    network(PODS_UNREACHABLE, NewPods::StayAway, FIND_NETWORK_CHANGE),
+    network(PODS_CANNOT_REACH_SERVICES, NewPods::PreferOthers, FIND_NETWORK_CHANGE),
 ];
 
 /// The faults that the node has, with their conditions.
@@ -147,6 +184,13 @@ mod tests {
 
     fn node(kind: &str, status: &str) -> Node {
         serde_json::from_value(json!({"status": {"conditions": [{"type": kind, "status": status}]}})).unwrap()
+    }
+
+    #[test]
+    fn a_remedy_in_the_message_replaces_the_usual_one() {
+        let fault = machine("Broken", NewPods::Unaffected, "Look at NAME.");
+        assert_eq!(fault.explain("a", "it fails"), ("it fails", "Look at a.".to_owned()));
+        assert_eq!(fault.explain("a", "it fails. Remedy: Run `x`."), ("it fails", "Run `x`.".to_owned()));
     }
 
     #[test]

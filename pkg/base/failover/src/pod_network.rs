@@ -27,6 +27,15 @@ fn wireguard_endpoint(node: &Node) -> Option<SocketAddr> {
     ["external", "internal"].iter().find_map(|kind| state["wireguard"][kind][0].as_str()?.parse().ok())
 }
 
+/// The UDP port of the node's backend, if that has one.
+pub fn port(node: &Node) -> Option<u16> {
+    match annotation(node, BACKEND_TYPE)? {
+        "host-gw" => None,
+        "vxlan" => Some(VXLAN_PORT),
+        _ => wireguard_endpoint(node).map(|endpoint| endpoint.port()),
+    }
+}
+
 /// The node's name and what it has announced, such as `n1 (vxlan at 192.0.2.1, UDP 8472)`.
 pub fn describe(node: &Node) -> String {
     let name = node.metadata.name.as_deref().unwrap_or_default();

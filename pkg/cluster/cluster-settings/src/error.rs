@@ -13,6 +13,21 @@ pub enum SettingsError {
     Write(#[from] component_base::durable::WriteError),
 }
 
+/// Why a change is not made.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("this server has no cluster-wide setting {0:?}")]
+    UnknownKey(String),
+    #[error("{key} {used} is in use; it can only get a range of the other address family, after a comma")]
+    Range { key: String, used: String },
+    #[error("{0} is a secret, and this cluster does not encrypt Secrets; run `coracle secrets-encrypt enable` first")]
+    Unencrypted(String),
+    #[error("server {server}: {why}")]
+    Objection { server: String, why: String },
+    #[error("server {0}: it runs an earlier version of Coracle; upgrade all servers first")]
+    EarlierVersion(String),
+}
+
 impl SettingsError {
     pub(crate) fn file<E: std::error::Error + Send + Sync + 'static>(path: &Path) -> impl Fn(E) -> Self {
         move |cause| Self::File { path: path.to_owned(), cause: Box::new(cause) }

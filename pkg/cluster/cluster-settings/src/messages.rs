@@ -9,7 +9,7 @@ use crate::value::SettingValue;
 /// The body of a POST.
 #[derive(Serialize, Deserialize)]
 pub struct SettingsChange {
-    /// `None` stands for the default.
+    /// `None` hands the key back to the servers' files.
     pub values: BTreeMap<String, Option<SettingValue>>,
 }
 
@@ -42,8 +42,25 @@ pub struct ServerSettingsReport {
     pub pending: Vec<String>,
     /// How its files or its values differ from the cluster's.
     pub differences: Vec<String>,
+    /// One for each difference. Servers of 0.4.0 send none.
+    pub remedies: Vec<String>,
     /// Why it cannot use the cluster's settings.
     pub problem: Option<String>,
+    /// The keys that cause the problem, as far as they are known.
+    pub unusable: Vec<String>,
+}
+
+#[derive(Clone)]
+pub struct Difference {
+    /// A sentence without its subject, which is the server.
+    pub text: String,
+    pub remedy: String,
+}
+
+impl ServerSettingsReport {
+    pub fn wants_restart(&self) -> bool {
+        !self.pending.is_empty() && self.problem.is_none()
+    }
 }
 
 impl SettingsReport {
@@ -66,14 +83,27 @@ impl SettingsReport {
         lines
     }
 
-    /// The server that may restart now: all must agree on the record, and have been ready for `quiet_seconds`.
-    pub fn next_to_restart(&self, quiet_seconds: u64) -> Option<&str> {
-        let revision = self.servers.first()?.revision;
-        if !self.servers.iter().all(|server| server.revision == revision && server.ready_seconds >= Some(quiet_seconds))
-        {
-            return None;
+    /// The differences that last, as messages with their remedies. Those with the same remedy are one.
+    pub fn findings(&self) -> Vec<(String, String)> {
+        const UPGRADE: &str = "Upgrade this server; `coracle status` then names the remedy.";
+        let mut by_remedy = BTreeMap::<&str, Vec<String>>::new();
+        for ServerSettingsReport { name, differences, remedies, .. } in &self.servers {
+            for (at, difference) in differences.iter().enumerate() {
+                let remedy = remedies.get(at).map_or(UPGRADE, String::as_str);
+                by_remedy.entry(remedy).or_default().push(format!("server {name} {difference}"));
+            }
         }
-        Some(&self.servers.iter().find(|server| !server.pending.is_empty() && server.problem.is_none())?.name)
+        by_remedy.into_iter().map(|(remedy, lines)| (lines.join("; "), remedy.to_owned())).collect()
+    }
+
+    /// The remedy for [`Self::problems`].
+    pub fn remedy(&self) -> String {
+        match self.servers.iter().find(|server| !server.unusable.is_empty()) {
+            Some(server) => format!("Remove the cause, or run `coracle settings unset {}`.", server.unusable.join(" ")),
+            None => {
+                "Remove the cause, or correct the value; `coracle settings list` shows where it comes from.".to_owned()
+            }
+        }
     }
 
     pub fn problems(&self) -> Vec<String> {
@@ -81,31 +111,5 @@ impl SettingsReport {
             Some(format!("server {} cannot use the cluster's settings: {}", server.name, server.problem.as_ref()?))
         };
         self.servers.iter().filter_map(describe).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_server_restarts_only_while_all_others_are_ready() {
-        let waiting = |name: &str| ServerSettingsReport {
-            name: name.to_owned(),
-            ready_seconds: Some(9),
-            pending: vec!["key".to_owned()],
-            ..Default::default()
-        };
-        let cases = [
-            (waiting("a"), Some("a")),
-            (ServerSettingsReport { pending: Vec::new(), ..waiting("a") }, Some("b")),
-            (ServerSettingsReport { pending: Vec::new(), revision: 1, ..waiting("a") }, None),
-            (ServerSettingsReport { ready_seconds: Some(1), ..waiting("a") }, None),
-            (ServerSettingsReport::default(), None),
-        ];
-        for (first, expected) in cases {
-            let report = SettingsReport { settings: Vec::new(), servers: vec![first, waiting("b")] };
-            assert_eq!(report.next_to_restart(5), expected, "{report:?}");
-        }
     }
 }

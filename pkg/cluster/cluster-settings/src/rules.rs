@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::error::Refusal;
 use crate::value::SettingValue;
 
 /// The part of a server that starts again for a new value.
@@ -31,7 +32,7 @@ pub struct SettingRules {
     pub is_range: bool,
     /// Agents read it when they start.
     pub is_for_agents: bool,
-    /// Items of the list that concern only the machine that has them.
+    /// Items of the list that, in a file, concern only its machine.
     pub local_items: &'static [&'static str],
 }
 
@@ -56,6 +57,8 @@ impl SettingRules {
 pub struct RuleBook {
     pub rules: BTreeMap<String, SettingRules>,
     pub defaults: BTreeMap<String, SettingValue>,
+    /// Keys that need a restart, and that other machines feel as soon as one server starts with them.
+    pub reaching_others: &'static [&'static str],
 }
 
 impl RuleBook {
@@ -75,10 +78,22 @@ impl RuleBook {
     }
 
     /// Whether a running cluster can go from one value to the other.
-    pub fn allows(&self, key: &str, old: Option<&SettingValue>, new: Option<&SettingValue>) -> bool {
+    pub(crate) fn allows(&self, key: &str, old: Option<&SettingValue>, new: Option<&SettingValue>) -> bool {
         let text = |value: Option<&SettingValue>| value.or(self.defaults.get(key)).map(SettingValue::joined);
         let (Some(old), Some(new)) = (text(old), text(new)) else { return true };
         !self.has(key, |rules| rules.is_range) || format!("{new},").starts_with(&format!("{old},"))
+    }
+
+    pub(crate) fn check_range(
+        &self,
+        key: &str,
+        old: Option<&SettingValue>,
+        new: Option<&SettingValue>,
+    ) -> Result<(), Refusal> {
+        if self.allows(key, old, new) {
+            return Ok(());
+        }
+        Err(Refusal::Range { key: key.to_owned(), used: self.describe(key, old) })
     }
 
     /// The value for people. It shows no secret.

@@ -18,9 +18,18 @@ const FILE: &str = "cluster-settings";
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSettings {
     pub server: String,
-    /// The values of the server's own flags and files. Its next start sees by them what the user has changed.
+    /// The accepted values of the server's own flags and files. Its next start sees by them what the user has changed.
     pub own: SettingValues,
     pub record: SettingsRecord,
+    /// The record's revision in the store, or 0 if it is unknown.
+    #[serde(default)]
+    pub revision: u64,
+    /// The cluster has not accepted all values that the server has arrived with.
+    #[serde(default)]
+    pub is_newcomer: bool,
+    /// The values of its files, if the cluster has refused them.
+    #[serde(default)]
+    pub refused: Option<SettingValues>,
 }
 
 impl SavedSettings {
@@ -49,7 +58,8 @@ impl SavedSettings {
 
     pub fn write(&self, data_dir: &Path, keys: &SecretKeys, book: &RuleBook) -> Result<(), SettingsError> {
         let plain = serde_json::to_vec(self).map_err(|_| SettingsError::Unreadable)?;
-        let is_public = self.own.keys().chain(self.record.keys()).all(|key| book.is_public(key));
+        let refused = self.refused.iter().flat_map(SettingValues::keys);
+        let is_public = self.own.keys().chain(refused).chain(self.record.keys()).all(|key| book.is_public(key));
         let encrypted = if is_public { None } else { keys.encrypt(FILE.as_bytes(), &[&plain])? };
         Ok(durable::write_private(&data_dir.join("server").join(FILE), &encrypted.unwrap_or(plain))?)
     }

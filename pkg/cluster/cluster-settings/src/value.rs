@@ -20,6 +20,14 @@ const FILE_FIELDS: [&str; 7] =
 /// Values by key.
 pub type SettingValues = BTreeMap<String, SettingValue>;
 
+/// The values of `base`, but those of `other` for some keys.
+pub fn mixed(base: &SettingValues, other: &SettingValues, is_of_other: impl Fn(&str) -> bool) -> SettingValues {
+    let mut values = base.clone();
+    values.retain(|key, _| !is_of_other(key));
+    values.extend(other.clone().into_iter().filter(|(key, _)| is_of_other(key)));
+    values
+}
+
 /// It lacks `Debug`, because it may be a secret.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingValue {

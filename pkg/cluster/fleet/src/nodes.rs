@@ -35,7 +35,9 @@ fn grave_faults(node: &Value) -> impl Iterator<Item = String> {
     present.filter_map(|condition| {
         let fault =
             node_faults::ALL.iter().find(|it| condition["type"] == it.condition && it.new_pods == NewPods::StayAway)?;
-        Some(format!("{}: {}. {}", node["metadata"]["name"].as_str()?, condition["message"].as_str()?, fault.remedy))
+        let name = node["metadata"]["name"].as_str()?;
+        let (cause, remedy) = fault.explain(name, condition["message"].as_str()?);
+        Some(format!("{name}: {cause}. {remedy}"))
     })
 }
 

@@ -57,10 +57,10 @@ fn judge(Chart { metadata: ChartMeta { namespace, name, deletion_timestamp }, st
         None => find("Ready", "False").map(|_| ("ChartNotReady", "Helm has not succeeded yet"))?,
     };
     let remedy = match &*status.job_name {
-        "" => format!("Correct it: `kubectl edit helmchart -n {namespace} {name}`."),
+        "" => format!("Correct it: `coracle kubectl edit helmchart -n {namespace} {name}`."),
         job => format!(
-            "If this lasts, run `kubectl describe pod -n {namespace} -l job-name={job}`. If the pod has started, \
-             `kubectl logs` shows Helm's output."
+            "If this lasts, run `coracle kubectl describe pod -n {namespace} -l job-name={job}`. If the pod has started, \
+             `coracle kubectl logs -n {namespace} job/{job}` shows Helm's output."
         ),
     };
     let subject = format!("{namespace}/{name}");

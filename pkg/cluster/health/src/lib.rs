@@ -1,22 +1,27 @@
 //! Collects every problem of a cluster in one list, for `coracle status`, bug reports and the metric `coracle_problem`.
 //!
-//! It reads the API and writes nothing. It must not know flags or the terminal. Start reading at [`check`].
+//! It reads the API and writes nothing. It must not know flags or the terminal. Start reading at [`check`], then [`verdicts`].
 
 mod charts;
 mod nodes;
+mod outage;
 mod request;
+mod verdict;
 mod volumes;
 
 use admin_api::paths::{BACKUP_CHECK_PATH, PROBLEMS_PATH, SERVERS_PATH, SETTINGS_PATH, STORE_PATH};
 use admin_api::problem::{Problem, WRONG_CLOCK, area};
-use admin_api::status::{BackupStatus, ClusterStatus};
+use admin_api::servers::ServerList;
+use admin_api::status::{BackupStatus, ClusterStatus, UNNAMED};
 use client::{Client, raw};
 use cluster_settings::SettingsReport;
 use futures::future::BoxFuture;
 use volume_plan::{ClusterFacts, survey};
 
-pub use crate::nodes::NodeCount;
+pub use crate::nodes::{NodeCount, open_port_remedy};
+pub use crate::outage::ServerOutage;
 use crate::request::{CheckError, get, in_time};
+pub use crate::verdict::{Verdict, verdicts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckDepth {
@@ -32,6 +37,8 @@ pub struct ClusterHealth {
     pub status: ClusterStatus,
     /// `None` if they could not be listed.
     pub nodes: Option<NodeCount>,
+    /// The checks that are off, each with its machines and its cause.
+    pub checks_off: Vec<String>,
     pub volumes: ClusterFacts,
     pub settings: SettingsReport,
 }
@@ -44,7 +51,11 @@ pub fn check(client: &Client, depth: CheckDepth) -> BoxFuture<'_, kube::Result<C
         let (servers, store, of_servers) =
             tokio::join!(get(client, SERVERS_PATH), get(client, STORE_PATH), in_time(get(client, PROBLEMS_PATH)));
         let backups = if depth == CheckDepth::Fresh { check_backups(client).await } else { None };
-        let status = ClusterStatus::new(&servers?, &store?, is_ready).with_backups(backups);
+        let servers: ServerList = servers?;
+        let mut status = ClusterStatus::new(&servers, &store?, is_ready).with_backups(backups);
+        for problem in status.problems.iter_mut().filter(|problem| problem.subject == UNNAMED) {
+            problem.subject.clone_from(&servers.node_name);
+        }
 
         let mut health = ClusterHealth { status, ..ClusterHealth::default() };
         health.add(area::SERVERS, "the servers' ports, clocks and certificates", of_servers);
@@ -53,6 +64,7 @@ pub fn check(client: &Client, depth: CheckDepth) -> BoxFuture<'_, kube::Result<C
         } else {
             // Without a quorum, the lists would only wait.
             health.add(area::NODES, "nodes, volumes and charts", Err(CheckError::NotReady));
+            health.add_settings(in_time(get(client, SETTINGS_PATH)).await);
         }
         Ok(health)
     })
@@ -78,23 +90,33 @@ impl ClusterHealth {
             in_time(charts::check(client)),
         );
 
-        self.nodes = nodes.as_ref().ok().map(|(count, _)| *count);
-        self.add(area::NODES, "the nodes", nodes.map(|(_, problems)| problems));
+        let of_nodes = nodes.map(|found| {
+            self.nodes = Some(found.count);
+            self.checks_off = found.checks_off;
+            found.problems
+        });
+        self.add(area::NODES, "the nodes", of_nodes);
 
         let (facts, problems) = volumes::judge(volumes);
         self.volumes = facts;
         self.status.problems.extend(problems);
 
+        self.add_settings(settings);
+        self.add(area::CHARTS, "the HelmCharts", charts);
+    }
+
+    fn add_settings(&mut self, settings: Result<SettingsReport, CheckError>) {
         let of_settings = settings.map(|report| self.settings = report).map(|()| settings_problems(&self.settings));
         self.add(area::SETTINGS, "the settings", of_settings);
-        self.add(area::CHARTS, "the HelmCharts", charts);
     }
 }
 
 fn settings_problems(report: &SettingsReport) -> Vec<Problem> {
-    let remedy = "Correct the value with `coracle settings set` or `unset`.";
+    let remedy = &report.remedy();
     let problem = |message| Problem::new(area::SETTINGS, "SettingsUnusable", "", message, remedy).failing_status();
-    report.problems().into_iter().map(problem).collect()
+    let difference =
+        |(message, remedy): (String, String)| Problem::new(area::SETTINGS, "SettingsDiffer", "", message, &remedy);
+    report.problems().into_iter().map(problem).chain(report.findings().into_iter().map(difference)).collect()
 }
 
 /// `None` if the server has no bucket, or cannot be asked: it has an earlier version, or the user is no administrator. The

@@ -1,27 +1,53 @@
 //! The problems of nodes, from their conditions and their heartbeats.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use admin_api::problem::{Problem, area};
 use client::{Api, Cached as _, Client};
-use failover::node_faults::{self, POD_NETWORK_UNAVAILABLE, POD_NETWORK_UNREACHABLE};
-use failover::suspicion::{PLANNED, is_silent, is_suspected, taint_value};
+use failover::node_faults::{
+    self, CHECK_NOT_RUN, DNS_STAND_INS_UNREACHABLE, PEERS_UNREACHABLE, POD_NETWORK_UNAVAILABLE,
+    POD_NETWORK_UNREACHABLE, PODS_CANNOT_REACH_SERVICES, PODS_CANNOT_START, PODS_UNREACHABLE,
+};
+use failover::pod_network;
+use failover::suspicion::{PLANNED, is_server, is_silent, is_suspected, taint_value};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::api::ListParams;
 use serde::Serialize;
 
-const READ_LOG: &str = "Read that machine's log: `journalctl --unit=coracle --unit=coracle-agent`.";
-const ABSENCE_REMEDY: &str = "Start the machine and Coracle on it. It must reach a server's API port, TCP 6443 by default. \
-    If it is gone for good, run `coracle machine remove NAME`.";
+const READ_LOG: &str = "Read the log on NAME: `journalctl --unit=UNIT --lines=50`.";
+const ABSENCE_REMEDY: &str = "Start that machine, or run `systemctl restart UNIT` on it. It must reach a server's API port, \
+    TCP 6443 by default. If it is gone for good, run `coracle machine remove NAME`.";
+const NAMED_MAX: usize = 5;
 
 /// Kubernetes' conditions that are true for a fault, with their areas and remedies.
 const PRESSURES: [(&str, &str, &str); 4] = [
-    ("MemoryPressure", area::NODES, "Free memory on that machine, or move pods away."),
-    ("DiskPressure", area::NODES, "Free disk space on that machine."),
-    ("PIDPressure", area::NODES, "Stop the pod or the program that starts so many processes there."),
-    ("NetworkUnavailable", area::NETWORK, "Read the log of the network plugin on that machine."),
+    ("MemoryPressure", area::NODES, "Free memory on NAME. `ps -eo rss,pid,comm --sort=-rss | head` shows who has it."),
+    ("DiskPressure", area::NODES, "Free disk space on NAME, for example with `coracle image prune`."),
+    (
+        "PIDPressure",
+        area::NODES,
+        "Stop the program that `ps -eLo comm | sort | uniq -c | sort -rn | head` shows on NAME.",
+    ),
+    (
+        "NetworkUnavailable",
+        area::NETWORK,
+        "Read the log of the network plugin, whose pod is in `coracle kubectl get pods -A --field-selector spec.nodeName=NAME`.",
+    ),
 ];
+
+/// The conditions that are false once their check has passed, with what it tries.
+const RESULTS: [(&str, &str); 3] = [
+    (PODS_CANNOT_START, "starts of pods"),
+    (PODS_UNREACHABLE, "traffic between pods"),
+    (PODS_CANNOT_REACH_SERVICES, "the pods' way to the API and DNS"),
+];
+
+pub struct NodeFindings {
+    pub count: NodeCount,
+    pub problems: Vec<Problem>,
+    pub checks_off: Vec<String>,
+}
 
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -31,7 +57,7 @@ pub struct NodeCount {
 }
 
 /// A node's clock is compared with that of one server, which proves nothing unless the `servers_agree`.
-pub async fn check(client: &Client, servers_agree: bool) -> kube::Result<(NodeCount, Vec<Problem>)> {
+pub async fn check(client: &Client, servers_agree: bool) -> kube::Result<NodeFindings> {
     let all = ListParams::default();
     let nodes = Api::<Node>::all(client.clone()).list(&all).await?.items;
     let leases = Api::<Lease>::namespaced(client.clone(), "kube-node-lease").list(&all).await?.items;
@@ -47,7 +73,58 @@ pub async fn check(client: &Client, servers_agree: bool) -> kube::Result<(NodeCo
         count.with_problems += usize::from(!own.is_empty());
         problems.extend(own);
     }
-    Ok((count, problems))
+    Ok(NodeFindings { count, problems, checks_off: checks_off(&nodes) })
+}
+
+/// The firewall may be anywhere on the way, so no one command opens it.
+pub fn open_port_remedy(port: &str, machine: &str) -> String {
+    format!(
+        "Open {port} between these machines in both directions, also in a cloud's firewall. \
+         `nft list ruleset` on {machine} shows the rules there."
+    )
+}
+
+/// A missing condition is no passed check. Nodes with the same gaps share a line.
+fn checks_off(nodes: &[Node]) -> Vec<String> {
+    let mut lines: BTreeMap<(String, &str), Vec<&str>> = BTreeMap::new();
+    for node in nodes {
+        let mut by_cause: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (kind, what) in RESULTS {
+            let why = match condition(node, kind) {
+                None => "the node has just started, or runs another version",
+                Some(found) if found.reason.as_deref() == Some(node_faults::CHECK_OFF) => cause(found),
+                Some(_) => continue,
+            };
+            by_cause.entry(why).or_default().push(what);
+        }
+
+        for (why, checks) in by_cause {
+            lines.entry((checks.join(", "), why)).or_default().push(node.name());
+        }
+    }
+
+    let line = |((checks, why), mut names): ((String, &str), Vec<&str>)| {
+        let more = if names.len() > NAMED_MAX { " and more" } else { "" };
+        names.truncate(NAMED_MAX);
+        format!("{}{more}: {checks} ({why})", names.join(", "))
+    };
+    lines.into_iter().map(line).collect()
+}
+
+/// The remedy of a fault that a closed port of the pod network explains.
+fn pod_port_remedy(node: &Node, kind: &str) -> Option<String> {
+    let open = open_port_remedy(&format!("UDP {}", pod_network::port(node)?), "each");
+    let has_passed = condition(node, PODS_UNREACHABLE).is_some_and(|found| found.status == "False");
+    match kind {
+        POD_NETWORK_UNREACHABLE => {
+            Some(format!("{open} A node behind NAT needs `coracle settings set flannel-backend=wireguard-native`."))
+        }
+        PEERS_UNREACHABLE => Some(open),
+        DNS_STAND_INS_UNREACHABLE if !has_passed => {
+            Some(format!("These queries travel in the pod network, whose own check is off. {open}"))
+        }
+        _ => None,
+    }
 }
 
 fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
@@ -60,8 +137,11 @@ fn cause(condition: &NodeCondition) -> &str {
 
 fn judge(node: &Node) -> Vec<Problem> {
     let name = node.name();
-    let problem =
-        |area, reason, cause: &str, remedy| Problem::new(area, reason, name, format!("node {name}: {cause}"), remedy);
+    let unit = if is_server(node) { "coracle" } else { "coracle-agent" };
+    let problem = |area: &str, reason: &str, cause: &str, remedy: &str| {
+        let remedy = remedy.replace("UNIT", unit).replace("NAME", name);
+        Problem::new(area, reason, name, format!("node {name}: {cause}"), &remedy)
+    };
 
     if taint_value(node) == Some(PLANNED) {
         return vec![problem(area::NODES, "Away", "it was cordoned or shut down, and does not answer", ABSENCE_REMEDY)];
@@ -89,7 +169,20 @@ fn judge(node: &Node) -> Vec<Problem> {
             continue;
         }
         let area = if fault.is_network { area::NETWORK } else { area::NODES };
-        problems.push(problem(area, fault.condition, cause(found), fault.remedy));
+        let (cause, remedy) = fault.explain(name, cause(found));
+        let size = cause.split(' ').find_map(|word| word.strip_prefix("--pod-mtu=")?.parse::<u32>().ok());
+        let remedy = size.map_or_else(|| remedy.clone(), |size| remedy.replace("SIZE", &size.to_string()));
+        problems.push(problem(area, fault.condition, cause, &pod_port_remedy(node, fault.condition).unwrap_or(remedy)));
+    }
+    for (kind, what) in RESULTS {
+        if let Some(found) = condition(node, kind).filter(|found| found.reason.as_deref() == Some(CHECK_NOT_RUN)) {
+            problems.push(problem(
+                area::NODES,
+                "NotChecked",
+                &format!("{what} cannot be checked: {}", cause(found)),
+                READ_LOG,
+            ));
+        }
     }
     for (kind, area, remedy) in PRESSURES {
         if let Some(found) = condition(node, kind).filter(|found| found.status == "True") {
@@ -136,6 +229,35 @@ mod tests {
             assert_eq!(reasons("False", &[kind]), ["NotReady", kind]);
             assert_eq!(reasons("Unknown", &[kind]), ["NoHeartbeat"]);
         }
+    }
+
+    #[test]
+    fn a_check_that_did_not_run_has_not_passed() {
+        let node = |status: &str, reason: &str| -> [Node; 1] {
+            let result = |(kind, _)| json!({"type": kind, "status": status, "reason": reason, "message": "why"});
+            let mut conditions = RESULTS.map(result).to_vec();
+            conditions.extend(["Ready", DNS_STAND_INS_UNREACHABLE].map(|kind| json!({"type": kind, "status": "True"})));
+            let state = r#"{"wireguard": {"internal": ["192.0.2.1:51820"]}}"#;
+            let annotations = json!({pod_network::BACKEND_TYPE: "wireguard", pod_network::STATE: state});
+            let metadata = json!({"name": "a", "annotations": annotations});
+            [from_value(json!({"metadata": metadata, "status": {"conditions": conditions}})).unwrap()]
+        };
+
+        let passed = node("False", "");
+        assert!(checks_off(&passed).is_empty() && judge(&passed[0])[0].remedy.contains("10053"));
+
+        let off = node("Unknown", node_faults::CHECK_OFF);
+        assert_eq!(
+            checks_off(&off),
+            ["a: starts of pods, traffic between pods, the pods' way to the API and DNS (why)"]
+        );
+        assert!(matches!(&judge(&off[0])[..], [only] if only.remedy.contains("Open UDP 51820")));
+
+        assert_eq!(
+            judge(&node("Unknown", CHECK_NOT_RUN)[0])[1].message,
+            "node a: starts of pods cannot be checked: why"
+        );
+        assert_eq!(checks_off(&[Node::default(), Node::default()]).len(), 1);
     }
 
     #[test]

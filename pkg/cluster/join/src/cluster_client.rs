@@ -195,6 +195,31 @@ impl ClusterClient {
         }
     }
 
+    /// Whether the cluster at `url` can take a server with this token now. Fails if waiting would not help.
+    pub fn is_open_to_server<'a>(url: &'a str, token: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let asking = async {
+                let cluster = Self::find(url, token, None).await?;
+                cluster.check_server_token().await?;
+                let client = cluster.with_token()?;
+                let ready = retry_while_starting(url, || raw::get(&client, "/readyz")).await;
+                ready.map_err(|error| cluster.explain(&error))
+            };
+            match asking.await {
+                Err(Error::Server {
+                    problem: problem @ (ServerProblem::Unreachable(_) | ServerProblem::Refusal(_)),
+                    ..
+                }) => {
+                    if client::should_log("cluster to join") {
+                        tracing::info!(url, %problem, "waiting until the cluster can take this server");
+                    }
+                    Ok(false)
+                }
+                answer => answer.map(|_| true),
+            }
+        })
+    }
+
     async fn send(&self, method: &str, path: &str, body: Value) -> Result<Value, Error> {
         let client = self.with_token()?;
         let answer = retry_while_starting(&self.url, || raw::send(&client, method, path, &body)).await;

@@ -5,6 +5,7 @@
 //!
 //! It must not know HTTP, nor flags beyond their names in messages. Start reading at [`members`].
 
+pub mod copied_server;
 pub mod former_tokens;
 mod joining_server;
 pub mod members;

@@ -9,6 +9,7 @@ use join::protocol::{
 use pki::Pki;
 use sorting::Sort as _;
 use storage::{Member, Storage, StorageError};
+use tokio::time::Instant;
 
 use crate::quorum::warn_if_even;
 
@@ -16,6 +17,9 @@ use crate::quorum::warn_if_even;
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a joining server may take to accept a connection.
 const JOINING_SERVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a joining server waits for the store to give up a silent member of its name, and the pause between attempts.
+const NAMESAKE_LIMIT: Duration = Duration::from_secs(12);
+const NAMESAKE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a change of members was refused.
 #[derive(Debug, thiserror::Error)]
@@ -62,8 +66,23 @@ impl Members {
         Ok(SharedKeys { files: self.pki.shared_files() })
     }
 
-    /// Makes the server `name` a member, if it can be reached.
+    /// Makes the server `name` a member, if it can be reached. A reinstalled one takes the place of its earlier self.
     pub async fn add(&self, name: &str, request: &MemberRequest) -> Result<(), Error> {
+        let deadline = Instant::now() + NAMESAKE_LIMIT;
+        let is_lost_namesake = |member: &Member| {
+            member.name == name && member.id != request.id && (member.address == request.address || !member.reachable())
+        };
+        loop {
+            let outcome = self.add_now(name, request).await;
+            let may_pass = matches!(outcome, Err(Error::Unavailable(_))) && Instant::now() < deadline;
+            if !may_pass || !self.storage.members().await.iter().any(is_lost_namesake) {
+                return outcome;
+            }
+            tokio::time::sleep(NAMESAKE_PAUSE).await;
+        }
+    }
+
+    async fn add_now(&self, name: &str, request: &MemberRequest) -> Result<(), Error> {
         let MemberRequest { id, address, non_voting } = request;
         if !accepts_connections(address, JOINING_SERVER_TIMEOUT).await {
             return Err(Error::Refused(format!(

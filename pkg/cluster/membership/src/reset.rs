@@ -107,6 +107,11 @@ pub async fn check_lineage(
             return Ok(());
         }
     };
+    // `--server` may still name the server from which this one has taken over. That one stops when they meet.
+    let was_reset = restore::left_over(data_dir).iter().any(|old| old.starts_with(data_dir.join("server")));
+    if was_reset && !resync && cluster.cluster.is_some_and(|theirs| own.earlier.contains(&theirs)) {
+        return Ok(());
+    }
     let outdated =
         missed_rotation.then_some("the cluster's certificate authorities were replaced while this server was away");
     let Some(reason) = why_not_a_member(&own, &cluster).or(outdated) else { return Ok(()) };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use apimachinery::json;
 use apimachinery::meta::ObjectExt as _;
 use client::ObjectKey;
-use failover::node_faults::{self, POD_NETWORK_UNAVAILABLE, POD_NETWORK_UNREACHABLE};
+use failover::node_faults::{self, POD_NETWORK_UNAVAILABLE, POD_NETWORK_UNREACHABLE, PODS_UNREACHABLE};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -223,7 +223,8 @@ impl ClusterSnapshot {
     /// Whether the clients on other machines reach the node's pods.
     pub(crate) fn can_serve(&self, node: &str) -> bool {
         let Some(node) = self.nodes.get(node) else { return false };
-        let is_of_pod_network = |kind| [POD_NETWORK_UNREACHABLE, POD_NETWORK_UNAVAILABLE].contains(&kind);
+        let is_of_pod_network =
+            |kind| [POD_NETWORK_UNREACHABLE, POD_NETWORK_UNAVAILABLE, PODS_UNREACHABLE].contains(&kind);
         !failover::suspicion::strands_pods(node)
             && !node_faults::of(node).any(|(fault, _)| is_of_pod_network(fault.condition))
     }

@@ -16,7 +16,7 @@ use crate::install::{PLUGIN, install_plugins};
 use crate::ipam::Ipam;
 use crate::mtu::{PodPort, resize_pods};
 use crate::pool::AddressPool;
-use crate::{Error, between_pods, bridge, firewall, flows, hostports, plugin, ruleset, sysctl};
+use crate::{Error, between_pods, bridge, firewall, flows, hostports, plugin, probe, ruleset, sysctl};
 
 /// The name of our configuration file in the runtime's directory.
 pub const CONFLIST: &str = "10-coracle.conflist";
@@ -97,6 +97,8 @@ fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), 
     set_sysctls(options)?;
     between_pods::apply(&bridge, pool.ranges());
     let mut ports = links_of_pods(options, pool)?;
+    // Probes send only small packets, and must not hold the bridge at an old MTU.
+    ports.retain(|port| !probe::owns(&port.link));
     if let Some(mtu) = options.mtu {
         if mtu < bridge.mtu {
             netlink::block_on(async |netlink| netlink.set_mtu(bridge.index, mtu).await)?;
@@ -174,6 +176,16 @@ fn warn_of_others(conf_dir: &Path) {
             "the runtime uses this network configuration instead of Coracle's; move it to another directory, or set --flannel-backend=none"
         );
     }
+}
+
+/// Whether the runtime may call an installed plugin besides ours, before or after it.
+pub fn has_other_plugins(conf_dir: &Path, bin_dir: &Path) -> bool {
+    let files = fs::read_dir(conf_dir).into_iter().flatten().flatten();
+    files.filter_map(|file| fs::read(file.path()).ok()).any(|bytes| {
+        let configuration: serde_json::Value = json::from_slice(&bytes).unwrap_or_default();
+        let plugins = configuration["plugins"].as_array().into_iter().flatten().chain([&configuration]);
+        plugins.filter_map(|plugin| plugin["type"].as_str()).any(|kind| kind != PLUGIN && bin_dir.join(kind).exists())
+    })
 }
 
 /// Multus and its like have a copy of our configuration, the name of its file, or that of its network.
@@ -258,6 +270,23 @@ fn write_conflist(options: &NodeNetworkOptions) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_installed_plugin_counts_as_another() {
+        let [conf, bin] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        for name in [PLUGIN, "multus"] {
+            fs::write(bin.path().join(name), "").unwrap();
+        }
+        for (configuration, expected) in [
+            (json!({"plugins": [{"type": PLUGIN}]}), false),
+            (json!({"plugins": [{"type": PLUGIN}, {"type": "multus"}]}), true),
+            (json!({"type": "multus"}), true),
+            (json!({"type": "uninstalled"}), false),
+        ] {
+            fs::write(conf.path().join(CONFLIST), configuration.to_string()).unwrap();
+            assert_eq!(has_other_plugins(conf.path(), bin.path()), expected, "{configuration}");
+        }
+    }
 
     #[test]
     fn a_configuration_that_comes_first_is_seen() {

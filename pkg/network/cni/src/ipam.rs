@@ -23,6 +23,8 @@ const LOCK: &str = "lock";
 const BOOT: &str = "boot_id";
 const LAST: &str = "last_reserved_ip";
 const NOTE: &str = "pod_of_";
+/// Stands in for a container id in the reservations of [`crate::probe`].
+pub(crate) const PROBE_ID: &str = "coracle-probe";
 
 /// The reservations of one network. Holds the lock until dropped.
 pub struct Ipam {
@@ -54,8 +56,10 @@ impl Ipam {
     /// Voids all reservations, and keeps the notes of their pods. Notes of pods that did not return in a whole boot go.
     fn void_reservations(&self) -> Result<(), Error> {
         let mut reserved = Vec::new();
-        self.each(|address, _, _| {
-            reserved.push(address);
+        self.each(|address, id, _| {
+            if id != PROBE_ID {
+                reserved.push(address);
+            }
             fs::remove_file(self.dir.join(address.to_string())).map_err(self.failed("writing to"))
         })?;
         for (address, _) in self.notes().filter(|(address, _)| !reserved.is_empty() && !reserved.contains(address)) {
@@ -105,6 +109,19 @@ impl Ipam {
                     false => fs::write(self.dir.join(LAST), addresses.primary().to_string()),
                 };
                 let _ = std::os::unix::fs::symlink(pod_uid, note);
+                return Ok(addresses);
+            }
+        }
+        Err(Error::Exhausted(self.pool.ranges().to_string()))
+    }
+
+    /// Reserves the last free address to which no pod may return. Pods get theirs in the same order as without it.
+    pub(crate) fn reserve_for_probe(&self, interface: &str) -> Result<PerFamily<IpAddr>, Error> {
+        self.release(PROBE_ID, interface)?;
+
+        let noted: Vec<IpAddr> = self.notes().map(|(address, _)| address).collect();
+        for addresses in self.pool.numbers().rev().map(|number| self.pool.addresses(number)) {
+            if !noted.contains(addresses.primary()) && self.try_reserve(&addresses, PROBE_ID, interface)? {
                 return Ok(addresses);
             }
         }

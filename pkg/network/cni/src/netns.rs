@@ -11,10 +11,15 @@ use crate::Error;
 /// Runs `work` in the network namespace at `path`.
 pub fn enter<T: Send>(path: &Path, work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
     let namespace = File::open(path).map_err(Error::io(format!("opening network namespace {}", path.display())))?;
+    enter_open(&namespace, work)
+}
+
+/// The same for a namespace that is open already.
+pub fn enter_open<T: Send>(namespace: &File, work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
-                .map_err(|e| Error::io(format!("entering network namespace {}", path.display()))(e.into()))?;
+                .map_err(|e| Error::io("entering a network namespace")(e.into()))?;
             work()
         });
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -71,6 +71,8 @@ pub struct Config {
     /// Receive the faults of the host's resolvers, and of the nodes that stand in for this one.
     pub upstream_fault: watch::Sender<FaultCause>,
     pub stand_in_fault: watch::Sender<FaultCause>,
+    /// Receives whether the user's own server answers at the first address.
+    pub is_replaced: watch::Sender<bool>,
 }
 
 impl Config {

@@ -264,6 +264,10 @@ impl<'a> DnsController<'a> {
     fn table(&self, address: IpAddr) -> NftTable {
         let config = self.config;
         let endpoints = DnsEndpoints::at(&self.cluster, address);
+        if config.addresses.first() == Some(&address) {
+            config.is_replaced.send_replace(endpoints.is_replaced);
+        }
+
         let mut pods = DnsPods::default();
         if let Some((pod, _)) = &self.pod_listeners
             && self.pod.borrow().is_ready

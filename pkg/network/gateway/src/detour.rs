@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use client::WatchScope;
-use component_helpers::nodes::{CONTROL_PLANE, Node};
+use component_helpers::nodes::Node;
 use families::{Family, HasFamily as _};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -17,7 +16,7 @@ use sorting::CollectTree as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::Config;
+use crate::{Config, own_service};
 
 const TABLE: &str = "inet coracle_gateway";
 const SECONDS: u32 = 60;
@@ -47,7 +46,7 @@ pub async fn end() {
 /// The other server whose gateway answers first.
 async fn find_other(config: &Config, sites: &[ListenerAddress], family: Family) -> Option<IpAddr> {
     let port = sites.iter().find(|site| site.own.is_none())?.port;
-    let nodes = config.informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE)).store().list();
+    let nodes = config.informers.get::<Node>(own_service::gateway_nodes()).store().list();
     let mut attempts = FuturesUnordered::new();
     for node in nodes.iter().filter(|node| node.metadata.name != config.node) {
         let addresses = node.internal_addresses();

@@ -32,6 +32,7 @@ mod path_routes;
 mod removed_controllers;
 pub mod review;
 mod service_settings;
+mod service_state;
 mod sources;
 mod status;
 mod sync;
@@ -58,6 +59,8 @@ use tokio::sync::watch;
 pub use crate::annotations::{AnnotationProblem, check_annotations};
 pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
+pub use crate::own_service::ABSENCE_LABEL;
+pub use crate::service_state::{PortState, unserved_ingresses};
 use crate::sync::{IngressPorts, RouteController};
 pub use gateway_proxy::ranges::parse_range;
 pub use gateway_proxy::trusted_proxies::TrustedProxies;
@@ -94,6 +97,8 @@ pub struct Config {
     pub has_detour: bool,
     /// Is told whether the gateway has its routes.
     pub has_routes: watch::Sender<bool>,
+    /// Is told the ports that the routes need.
+    pub ports: watch::Sender<Vec<PortState>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -150,6 +155,7 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     };
     let outcome = shutdown.race(serving).await;
     config.has_routes.send_replace(false);
+    config.ports.send_replace(Vec::new());
     let sites = sync.open_sites();
     if config.has_detour && !sites.is_empty() {
         let needs_addresses = sync.has_address_lists || !config.trusted_proxies.is_empty();

@@ -30,6 +30,13 @@ pub fn is_own(service: &Service) -> bool {
     service.metadata.name == NAME && service.metadata.namespace == NAMESPACE && service.spec.selector.is_empty()
 }
 
+/// The label of a server that runs no gateway. Another program may have its ports, so no client is sent there.
+pub const ABSENCE_LABEL: &str = "coracle.io/ingress-disabled";
+
+pub fn gateway_nodes() -> WatchScope {
+    WatchScope::all().labels(&format!("{CONTROL_PLANE},!{ABSENCE_LABEL}"))
+}
+
 pub fn can_serve(server: &Node) -> bool {
     server.has_condition("Ready", "True")
         && !server.has_condition(failover::node_faults::POD_NETWORK_UNREACHABLE, "True")
@@ -68,7 +75,7 @@ pub async fn run(
         return std::future::pending().await;
     }
 
-    let nodes = informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE));
+    let nodes = informers.get::<Node>(gateway_nodes());
     let slices =
         informers.get::<EndpointSlice>(WatchScope::all().labels(&format!("kubernetes.io/service-name={NAME}")));
     let mut changes = (services.subscribe(), nodes.subscribe(), slices.subscribe());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use client::{Api, Client, Informer, Informers, WatchScope};
 use component_helpers::ingress_classes::{GATEWAY_MANAGER as MANAGER, IngressClass};
 use component_helpers::meta::DetailedMeta;
-use component_helpers::nodes::{CONTROL_PLANE, Node};
+use component_helpers::nodes::Node;
 use gateway_proxy::types::{Ingress, Service};
 use k8s_openapi::api::networking::v1::Ingress as ApiIngress;
 use kube::api::{Patch, PatchParams};
@@ -26,7 +26,7 @@ pub async fn run(informers: Informers, virtual_address: Option<IpAddr>) -> Resul
     let classes = informers.get::<IngressClass>(WatchScope::all());
     tokio::join!(ingresses.synced(), classes.synced());
     wait_for_own(&ingresses, &classes).await;
-    let nodes = informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE));
+    let nodes = informers.get::<Node>(own_service::gateway_nodes());
     let service = own_service::informer(&informers);
     let mut changes = (ingresses.subscribe(), classes.subscribe(), nodes.subscribe(), service.subscribe());
     tokio::join!(nodes.synced(), service.synced());

@@ -33,6 +33,7 @@ use crate::host_owners::HostOwners;
 use crate::ingress_routes::IngressRoutes;
 use crate::ingress_rules::CompiledAnnotationCache;
 use crate::path_routes::ServedIngresses;
+use crate::service_state::port_states;
 use crate::sources::IngressSources;
 use crate::traefik_values::TraefikValues;
 
@@ -229,6 +230,8 @@ impl RouteController {
             self.shared_ports.send_replace(Some(shared));
         }
         self.ports.set(sites).await?;
+        let IngressPorts { http, https } = self.ingress_ports;
+        self.config.ports.send_replace(port_states(&self.ports, &ingresses, http, https));
         if let (Some(snapshot), Some(plan)) = (&snapshot, &plan) {
             self.gateway_api.publish(snapshot, plan, self.ports.failed());
         }

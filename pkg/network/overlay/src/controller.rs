@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Api, EventType, ObjectReference, Store};
+use client::{Api, EventType, Store};
 use component_base::backoff::Backoff;
 use component_base::clock::until_beat;
 use kube::api::{Patch, PatchParams};
@@ -151,13 +151,7 @@ impl OverlayController {
 
     fn report_problems(&mut self, own: &Node, problems: Vec<String>) {
         let problems: BTreeSet<String> = problems.into_iter().collect_tree();
-        let reference = ObjectReference {
-            api_version: Some("v1".into()),
-            kind: Some("Node".into()),
-            name: Some(own.metadata.name.clone()),
-            uid: Some(own.metadata.uid.clone()),
-            ..ObjectReference::default()
-        };
+        let reference = node_conditions::reference(&own.metadata.name);
         for problem in problems.difference(&self.problems) {
             tracing::warn!("{problem}");
             self.config.recorder.event(&reference, EventType::Warning, "PodNetworkUnreachable", problem);

@@ -4,10 +4,10 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use client::{Informer, Informers, WatchScope};
+use client::{Cached as _, Informer, Informers, WatchScope};
 use component_helpers::nodes::Node;
 use component_helpers::services::EndpointSlice;
-use failover::node_faults::{DNS_UNAVAILABLE, FaultCause, SERVICE_PROXY_UNAVAILABLE};
+use failover::node_faults::{DNS_UNAVAILABLE, FaultCause, PODS_UNREACHABLE, SERVICE_PROXY_UNAVAILABLE};
 use families::{HasFamily as _, address_at};
 use futures::future::BoxFuture;
 use tokio::sync::watch;
@@ -78,6 +78,7 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
     let mut silence = ReplyGaps::new(&verdicts.borrow());
     let mut pinger = Pinger::new(BurstTargets::ToDoubtful);
     let mut lossy = Vec::new();
+    let mut faulty = Vec::new();
     let mut trials = PeerTrials {
         config,
         nodes: &nodes,
@@ -86,7 +87,7 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
         unproven: UnprovenPeers::default(),
     };
     let mut asked = pinger.ask(detector.begin_round())?;
-    publish(&detector, &lossy, &config.peers, verdicts);
+    publish(&detector, &lossy, &faulty, &config.peers, verdicts);
     let mut due = Instant::now() + ROUND;
     let mut has_news = false;
     loop {
@@ -107,12 +108,13 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
                     let servers = servers.store().list().pop();
                     detector.set_targets(targets::compute(&own, &nodes.store().list(), servers.as_deref(), config.network));
                     pinger.meter.set_peers(detector.verdicts().into_keys());
+                    faulty = with_unreachable_pods(&nodes, &config.node_name);
                     has_changed = true;
                 }
                 has_changed |= follow_losses(&mut lossy, pinger.meter.to_avoid(), &detector);
                 report_own_link(pinger.meter.is_own_link_lossy(), &config.lossy_link);
                 if has_changed {
-                    publish(&detector, &lossy, &config.peers, verdicts);
+                    publish(&detector, &lossy, &faulty, &config.peers, verdicts);
                 }
                 asked = pinger.ask(detector.begin_round())?;
                 due = Instant::now() + ROUND;
@@ -214,10 +216,24 @@ fn follow_losses(lossy: &mut Vec<IpAddr>, now: Vec<IpAddr>, detector: &FailureDe
     std::mem::replace(lossy, now) != *lossy
 }
 
-fn publish(detector: &FailureDetector, lossy: &[IpAddr], peers: &Peers, verdicts: &watch::Sender<Verdicts>) {
+/// These peers answer pings, but say themselves that packets do not reach their pods. They count as lossy: other
+/// endpoints come first, and the machine's own addresses stay in use.
+fn with_unreachable_pods(nodes: &Informer<Node>, own: &str) -> Vec<String> {
+    let others = nodes.store().list().into_iter().filter(|node| node.name() != own);
+    others.filter(|node| node.has_condition(PODS_UNREACHABLE, "True")).map(|node| node.name().to_owned()).collect()
+}
+
+fn publish(
+    detector: &FailureDetector,
+    lossy: &[IpAddr],
+    faulty: &[String],
+    peers: &Peers,
+    verdicts: &watch::Sender<Verdicts>,
+) {
     let machines = || lossy.iter().filter_map(|address| detector.machine(*address));
     let addresses = machines().flat_map(|machine| &machine.addresses).copied();
-    peers.set(detector.unreachable().with_lossy(machines().filter_map(|machine| machine.node.clone()), addresses));
+    let names = machines().filter_map(|machine| machine.node.clone()).chain(faulty.iter().cloned());
+    peers.set(detector.unreachable().with_lossy(names, addresses));
     metrics::LOSSY.set(lossy.len() as i64);
     verdicts.send_if_modified(|saved| std::mem::replace(saved, detector.verdicts()) != *saved);
     metrics::UNREACHABLE.set(detector.machines(PeerState::Unreachable).count() as i64);

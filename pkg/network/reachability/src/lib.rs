@@ -10,6 +10,7 @@
 //! [`loss`] (pure) finds the links that work but lose packets, and [`standing`] compares those between the servers.
 //! [`unproven`] judges the peers that have never answered, and [`packet_size`] finds paths that drop large packets.
 
+mod api_routes;
 mod blocked_pings;
 mod check;
 mod detector;
@@ -28,6 +29,7 @@ mod targets;
 mod trial;
 mod unproven;
 
+pub use api_routes::follow_api_routes;
 pub use check::{Config, run};
 pub use component_helpers::nodes::Node;
 pub use network::NodeNetwork;

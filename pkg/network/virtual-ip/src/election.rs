@@ -3,6 +3,8 @@
 //! The holder keeps them as long as the others hear it, unless it stops, another server stays fitter, or it loses
 //! packets while another server is sound. No quorum is needed:
 //! each side of a partition has a holder, and the one with fewer followers yields when they meet again.
+//!
+//! Servers of another cluster have no part in it. While one cluster has the addresses, the other elects no holder.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,6 +36,9 @@ pub struct Election {
     /// What this server tells the others.
     pub own: Heartbeat,
     peers: BTreeMap<Mac, (Heartbeat, Instant)>,
+    /// The servers of other clusters that want the same addresses.
+    strangers: BTreeMap<Mac, (Heartbeat, Instant)>,
+    outranked_since: Option<Instant>,
     /// The last holder other than this server.
     predecessor: Option<Mac>,
     /// Before this time, the server has not listened long enough to decide.
@@ -50,6 +55,8 @@ impl Election {
         Self {
             own,
             peers: BTreeMap::new(),
+            strangers: BTreeMap::new(),
+            outranked_since: None,
             predecessor: None,
             informed_at,
             decided_at: now,
@@ -65,6 +72,13 @@ impl Election {
             self.gaps = [self.gaps[1], Some(now)];
         }
         self.peers.retain(|mac, (_, at)| *mac != beat.from && now < *at + MEMORY);
+        self.strangers.retain(|mac, (_, at)| *mac != beat.from && now < *at + MEMORY);
+        if beat.cluster.zip(self.own.cluster).is_some_and(|(theirs, ours)| theirs != ours) {
+            if beat.group == self.own.group && self.strangers.len() < PEERS_MAX {
+                self.strangers.insert(beat.from, (beat, now));
+            }
+            return false;
+        }
         let is_peer = beat.group == self.own.group && beat.from != self.own.from && self.peers.len() < PEERS_MAX;
         if is_peer {
             self.peers.insert(beat.from, (beat, now));
@@ -92,8 +106,40 @@ impl Election {
             || self.fitter_since.is_some_and(|since| now >= since + patience);
         let holder = holder.map(|holder| holder.from);
         self.predecessor = holder.filter(|holder| *holder != self.own.from).or(self.predecessor);
-        self.own.holder = if is_next && is_due { Some(self.own.from) } else { holder };
+        self.own.holder = match self.yields_to_other_cluster(now) {
+            true => holder.filter(|holder| *holder != self.own.from),
+            false if is_next && is_due => Some(self.own.from),
+            false => holder,
+        };
         true
+    }
+
+    /// The cluster that has the addresses keeps them, also while its only server restarts. If both have them, as after
+    /// a partition, the larger one does.
+    fn yields_to_other_cluster(&mut self, now: Instant) -> bool {
+        let has_them = self.living().any(|beat| beat.holds() && !beat.defers);
+        let memory = if has_them { SILENCE } else { MEMORY };
+        let claim_of = |cluster: Option<u64>| {
+            let servers = || self.strangers_within(memory).filter(move |beat| beat.cluster == cluster);
+            (!servers().any(|beat| beat.defers), servers().count(), cluster)
+        };
+        let own = (has_them, self.living().count(), self.own.cluster);
+        let is_outranked =
+            self.strangers_within(memory).any(|beat| beat.holder.is_some() && claim_of(beat.cluster) > own);
+
+        // A new holder needs a moment to notice that the addresses are in use.
+        self.outranked_since = is_outranked.then(|| self.outranked_since.unwrap_or(now));
+        self.outranked_since.is_some_and(|since| !has_them || now >= since + PATIENCE)
+    }
+
+    fn strangers_within(&self, silence: Duration) -> impl Iterator<Item = &Heartbeat> {
+        self.strangers.values().filter(move |(_, at)| self.decided_at < *at + silence).map(|(beat, _)| beat)
+    }
+
+    /// A living server of another cluster that wants the same addresses. Only one server of this cluster reports it.
+    pub fn stranger_to_report(&self) -> Option<&Heartbeat> {
+        let stranger = self.strangers_within(SILENCE_WITH_LOSS).next()?;
+        self.living().all(|beat| beat.cluster.is_none() || beat.from <= self.own.from).then_some(stranger)
     }
 
     /// A greater one is better. All servers must agree on the best one, so standings count only if all know them.
@@ -268,6 +314,39 @@ mod tests {
         assert_eq!(link.run(ALL, 10), [1]);
         link.0[1].own.fitness.is_leaving = true;
         assert_eq!(link.run(ALL, 1), [2]);
+    }
+
+    /// The last server, which would win a tie, has founded a cluster of its own.
+    fn beside_a_stranger() -> Link {
+        let mut link = Link::new();
+        for (server, cluster) in link.0.iter_mut().zip([1, 1, 2]) {
+            server.own.cluster = Some(cluster);
+        }
+        link.0[2] = Election::new(Heartbeat { holder: None, ..link.0[2].own }, true, link.1);
+        link
+    }
+
+    #[test]
+    fn another_cluster_gets_the_addresses_neither_at_a_stop_nor_at_a_failure() {
+        for is_orderly in [true, false] {
+            let mut link = beside_a_stranger();
+            assert_eq!(link.run(ALL, 50), [0]);
+            let reported: Vec<_> = link.0.iter().map(|it| it.stranger_to_report().map(|beat| beat.from.0[0])).collect();
+            assert_eq!(reported, [None, Some(3), Some(1)]);
+
+            link.0[0].own.fitness.is_leaving = is_orderly;
+            link.run(ALL, 1);
+            assert!((0..100).all(|_| !link.run(&[&[1, 2]], 1).contains(&2)));
+            assert!(link.0[1].own.holds());
+        }
+    }
+
+    #[test]
+    fn of_two_clusters_with_the_addresses_the_larger_keeps_them() {
+        let mut link = beside_a_stranger();
+        assert_eq!(link.run(&[&[0, 1], &[2]], 20), [0, 2]);
+        assert_eq!(link.run(ALL, 30), [0]);
+        assert_eq!(link.run(&[&[2]], 70), [2], "the other cluster is gone");
     }
 
     #[test]

@@ -35,8 +35,10 @@ impl HolderEligibility {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Heartbeat {
     pub from: Mac,
-    /// The first virtual address, which tells the clusters on a link apart.
+    /// The first virtual address. Only servers with the same one compete.
     pub group: IpAddr,
+    /// The ID of the sender's cluster. Earlier versions send none, and count as members of any.
+    pub cluster: Option<u64>,
     /// The server that has the addresses, as the sender sees it.
     pub holder: Option<Mac>,
     pub fitness: HolderEligibility,
@@ -55,6 +57,7 @@ impl Heartbeat {
         Self {
             from,
             group,
+            cluster: None,
             holder: None,
             fitness: HolderEligibility::default(),
             leads: false,
@@ -89,7 +92,8 @@ impl Heartbeat {
             ConnectivityRank::Lossy => 1,
             ConnectivityRank::Sound => 2,
         };
-        let links = self.number.map_or_else(Vec::new, |number| vec![number, standing]);
+        let cluster = self.cluster.unwrap_or(0).to_be_bytes();
+        let links = self.number.map_or_else(Vec::new, |number| [&[number, standing][..], &cluster].concat());
         [&[0xff; 6][..], &self.from.0, &kind, MAGIC, &holder.0, &flags, addresses.as_flattened(), &links].concat()
     }
 
@@ -109,9 +113,11 @@ impl Heartbeat {
             Some([_, 2]) => ConnectivityRank::Sound,
             _ => ConnectivityRank::Unproven,
         };
+        let cluster = rest.get(3 * 16 + 2..).and_then(<[u8]>::first_chunk::<8>);
         Some(Self {
             from: Mac(*from),
             group: group?,
+            cluster: cluster.map(|bytes| u64::from_be_bytes(*bytes)).filter(|id| *id != 0),
             holder: Some(Mac(*holder)).filter(|holder| *holder != NOBODY),
             fitness: HolderEligibility { has_routes, has_api, is_leaving, standing },
             leads,
@@ -132,12 +138,16 @@ mod tests {
         let addresses = ["192.0.2.1", "fd00::1"].map(|text| text.parse().ok());
         let fitness =
             HolderEligibility { has_api: true, standing: ConnectivityRank::Lossy, ..HolderEligibility::default() };
-        for beat in [plain, Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, ..plain }] {
+        for beat in [
+            plain,
+            Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, cluster: Some(7), ..plain },
+        ] {
             let frame = beat.frame();
             assert_eq!(Heartbeat::read(&frame), Some(beat));
             assert_eq!(Heartbeat::read(&[&frame[..], b"later"].concat()), Some(beat));
+            assert_eq!(Heartbeat::read(&frame[..frame.len() - 8]), Some(Heartbeat { cluster: None, ..beat }));
             let fitness = HolderEligibility { standing: ConnectivityRank::Unproven, ..beat.fitness };
-            let earlier = Heartbeat { number: None, fitness, ..beat };
+            let earlier = Heartbeat { number: None, cluster: None, fitness, ..beat };
             assert!(frame.starts_with(&earlier.frame()), "earlier versions read it");
             assert_eq!(Heartbeat::read(&earlier.frame()), Some(earlier));
             assert!((0..earlier.frame().len()).all(|length| Heartbeat::read(&frame[..length]).is_none()));

@@ -12,10 +12,12 @@
 //!
 //! It must not know the store, nor who gets an address of the pool. Start reading at `election` (pure: who the holder
 //! is), then `speaker` (the loop), `schedule` (pure: when to tell the neighbours) and `neighbours` (the packets).
+//! `founding` (pure) and `search` let servers without data agree on the one that founds their cluster.
 
 mod announcer;
 mod arp;
 mod election;
+mod founding;
 mod handover;
 mod heard;
 mod heartbeat;
@@ -25,6 +27,7 @@ mod ndp;
 mod neighbours;
 mod place;
 mod schedule;
+mod search;
 mod speaker;
 mod spread;
 
@@ -41,12 +44,14 @@ use tokio::time::Instant;
 
 use crate::announcer::VipAnnouncer;
 use crate::election::Election;
+pub use crate::founding::{SearchOutcome, SearchRole};
 use crate::heartbeat::Heartbeat;
 pub use crate::heartbeat::HolderEligibility;
 use crate::holders::AddressOwners;
 pub use crate::local::{LocalConfig, run_local};
 use crate::neighbours::NeighborSockets;
 pub use crate::place::find_link;
+pub use crate::search::ClusterSearch;
 use crate::speaker::Speaker;
 
 /// A range of addresses of one family.
@@ -54,6 +59,10 @@ pub type AddressRange = RangeInclusive<IpAddr>;
 
 #[derive(Clone)]
 pub struct Config {
+    /// The ID of the cluster.
+    pub cluster: Option<u64>,
+    /// Is told the address of a server of another cluster that wants the same addresses.
+    pub stranger: watch::Sender<Option<IpAddr>>,
     pub fitness: watch::Receiver<HolderEligibility>,
     /// Is told whether this server has the addresses while another one could take them.
     pub can_hand_over: watch::Sender<bool>,
@@ -107,7 +116,8 @@ pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), 
         let mac = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
         let failed = |source| Error::Packets { interface: link.name.clone(), source };
         let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
-        let own = Heartbeat { addresses: place::own_addresses(&netlink, &link).await?, ..Heartbeat::new(mac, first) };
+        let addresses = place::own_addresses(&netlink, &link).await?;
+        let own = Heartbeat { addresses, cluster: config.cluster, ..Heartbeat::new(mac, first) };
         let spread = config.server.zip(config.spread_port).and_then(|(address, port)| {
             let forwards = spread::forward(address);
             forwards

@@ -9,6 +9,7 @@ use netlink::{Link, Mac};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, eth, ipproto, socket_with, sockopt};
 use tokio::net::UdpSocket;
 
+use crate::founding::FoundingBid;
 use crate::heard::NeighborMessage;
 use crate::heartbeat::{ETHERTYPE, Heartbeat};
 use crate::{arp, ndp};
@@ -19,6 +20,7 @@ const BUFFER: usize = 256;
 pub enum LinkMessage {
     Neighbour(NeighborMessage),
     Heartbeat(Heartbeat),
+    Bid(FoundingBid),
 }
 
 /// The sockets of one link. What arrives before they are open is not read later.
@@ -44,6 +46,10 @@ impl NeighborSockets {
 
     pub async fn beat(&self, heartbeat: &Heartbeat) -> io::Result<()> {
         self.heartbeats.send(&heartbeat.frame()).await.map(drop)
+    }
+
+    pub async fn bid(&self, bid: &FoundingBid) -> io::Result<()> {
+        self.heartbeats.send(&bid.frame()).await.map(drop)
     }
 
     /// Tells everybody that `address` is here.
@@ -106,7 +112,9 @@ impl NeighborSockets {
         let [mut beat, mut frame, mut message] = [[0; BUFFER]; 3];
         let heard = tokio::select! {
             length = self.heartbeats.recv(&mut beat) => {
-                return Ok(Heartbeat::read(&beat[..length?]).map(LinkMessage::Heartbeat));
+                let frame = &beat[..length?];
+                let bid = || FoundingBid::read(frame).map(LinkMessage::Bid);
+                return Ok(Heartbeat::read(frame).map(LinkMessage::Heartbeat).or_else(bid));
             }
             length = self.arp.recv(&mut frame) => arp::read(&frame[..length?]),
             received = receive(self.ndp.as_ref(), &mut message) => {

@@ -119,6 +119,10 @@ impl Speaker<'_> {
             spread.follow(&own, self.election.living().copied().collect::<Vec<_>>().iter()).await;
         }
         self.config.can_hand_over.send_replace(self.election.can_hand_over());
+        let stranger = self.election.stranger_to_report();
+        self.config
+            .stranger
+            .send_replace(stranger.map(|beat| beat.addresses[0].or(beat.addresses[1]).unwrap_or(beat.group)));
         Ok(is_informed)
     }
 

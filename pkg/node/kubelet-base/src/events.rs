@@ -36,15 +36,7 @@ impl KubeletEventRecorder {
     }
 
     pub fn node(&self, kind: EventType, reason: &str, message: &str) {
-        let reference = ObjectReference {
-            api_version: Some("v1".to_owned()),
-            kind: Some("Node".to_owned()),
-            name: Some(self.node.clone()),
-            // Upstream's kubelet uses the node's name as the uid here.
-            uid: Some(self.node.clone()),
-            ..ObjectReference::default()
-        };
-        self.about(reference, kind, reason, message);
+        self.about(node_conditions::reference(&self.node), kind, reason, message);
     }
 
     /// Records an Event about any other object.

@@ -91,6 +91,8 @@ pub struct Config {
     pub prefers_imported_images: bool,
     /// Manifests in this directory are run as static pods.
     pub static_pods_dir: Option<PathBuf>,
+    /// Has an error while even the simplest pod does not start.
+    pub start_health: tokio::sync::watch::Sender<Option<Result<(), String>>>,
     /// Has an error while the runtime does not answer, long before the node turns NotReady.
     pub runtime_health: tokio::sync::watch::Sender<Option<Result<(), String>>>,
     pub cluster_dns: Vec<IpAddr>,
@@ -201,6 +203,7 @@ impl Config {
             image_peers: None,
             prefers_imported_images: false,
             static_pods_dir: None,
+            start_health: Default::default(),
             runtime_health: Default::default(),
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),

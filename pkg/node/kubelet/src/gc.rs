@@ -44,7 +44,7 @@ pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
     }
     for directory in std::fs::read_dir(kubelet.directories().all_pods()).into_iter().flatten().flatten() {
         let uid = directory.file_name().to_string_lossy().into_owned();
-        if kubelet.has_worker(&uid) {
+        if !is_orphan(kubelet, &uid) {
             continue;
         }
         kubelet.cgroups.remove_orphan(&uid);
@@ -62,11 +62,15 @@ pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
     all_gone
 }
 
+fn is_orphan(kubelet: &Kubelet, uid: &str) -> bool {
+    !kubelet.has_worker(uid) && !kubelet.starts.is_running_trial(uid)
+}
+
 async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
     let runtime = &kubelet.runtime;
     let ours = |labels: &std::collections::BTreeMap<String, String>| labels.get(names::POD_UID).cloned();
     let containers = runtime.list_containers(None).await?;
-    let orphans = containers.iter().filter(|c| ours(&c.labels).is_some_and(|uid| !kubelet.has_worker(&uid)));
+    let orphans = containers.iter().filter(|c| ours(&c.labels).is_some_and(|uid| is_orphan(kubelet, &uid)));
     // All at once, because their replacements may already run elsewhere.
     let removals = orphans.map(|container| async {
         runtime.stop_container(&container.id, Duration::from_secs(2)).await?;
@@ -75,7 +79,7 @@ async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Erro
     });
     let mut outcome = futures::future::join_all(removals).await.into_iter().collect::<Result<(), _>>();
     for sandbox in runtime.list_pod_sandboxes(None).await? {
-        if ours(&sandbox.labels).is_some_and(|uid| !kubelet.has_worker(&uid)) {
+        if ours(&sandbox.labels).is_some_and(|uid| is_orphan(kubelet, &uid)) {
             outcome = outcome.and(remove_orphan_sandbox(&**runtime, &sandbox).await);
         }
     }

@@ -41,6 +41,7 @@ use crate::pressure::PressureHistory;
 use crate::probes::ProbeManager;
 use crate::recent::RuntimeResponseCache;
 use crate::resize::PodAllocations;
+use crate::start_reports::StartReports;
 use crate::status::manager::StatusManager;
 use crate::userns::{self, UserNamespaceError, UserNamespaces};
 use crate::volume_disks::VolumeDisks;
@@ -73,6 +74,7 @@ pub struct Kubelet {
     pub tokens: TokenManager,
     pub probes: Arc<ProbeManager>,
     pub statuses: Arc<StatusManager>,
+    pub starts: StartReports,
     pub pleg: Arc<Pleg>,
     pub machine: MachineInfo,
     /// The size of the disk when the node last computed its status.

@@ -44,6 +44,8 @@ mod runtime;
 mod runtime_events;
 mod server;
 pub mod shutdown;
+mod start_check;
+mod start_reports;
 mod static_pods;
 mod status;
 mod sysctls;
@@ -75,6 +77,7 @@ pub use inlet::KubeletInlet;
 pub use kubelet_images::{containerd, pause};
 pub use resolv_conf::ResolvConfSource;
 pub use runtime::pod_network::BANDWIDTH;
+pub use volume_disks::saved_volume_roots;
 
 /// The reason why the kubelet cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -223,6 +226,7 @@ fn build(
         tokens: volumes::tokens::TokenManager::new(config.client.clone()),
         probes: probes::ProbeManager::new(runtime.clone(), statuses.clone(), events.clone(), node_ip),
         statuses,
+        starts: start_reports::StartReports::default(),
         pleg: Arc::new(pleg::Pleg::default()),
         crash_backoff: backoff::KeyedBackoff::kubernetes(),
         allocations: resize::PodAllocations::default(),
@@ -290,6 +294,7 @@ fn start_loops(kubelet: &Arc<kubelet::Kubelet>) {
         kubelet.cpu_manager.follow(&*kubelet.runtime, || kubelet.unfinished_pods()).await;
     });
     start_loop("kubelet-eviction", kubelet, move |kubelet| eviction::run(kubelet, images.clone()));
+    start_loop("kubelet-start-check", kubelet, start_check::run);
     start_loop("kubelet-clock", kubelet, follow_clock);
     start_loop("kubelet-plugins", kubelet, plugins::run);
     start_loop("kubelet-pod-resources", kubelet, pod_resources::run);

@@ -15,6 +15,11 @@ pub trait PodNetwork: Send + Sync {
         addresses: &'a [IpAddr],
     ) -> BoxFuture<'a, Result<(), Box<dyn Error + Send + Sync>>>;
 
+    /// Whether a pod that the API does not know gets a network. Plugins such as Multus look each pod up.
+    fn connects_unknown_pods(&self) -> bool {
+        false
+    }
+
     /// Called when the pod is removed.
     fn leave(&self, uid: &str);
 }

@@ -31,11 +31,16 @@ pub struct VolumeDisks {
     pub refusals: Mutex<HashMap<(String, String), String>>,
 }
 
+/// The directories for local volumes that the kubelet in `root_dir` knows.
+pub fn saved_volume_roots(root_dir: &Path) -> BTreeSet<PathBuf> {
+    checkpoint::read(&root_dir.join(ROOTS)).unwrap_or_default()
+}
+
 impl VolumeDisks {
     pub fn open(root_dir: &Path) -> Self {
         let file = root_dir.join(ROOTS);
         Self {
-            roots: Mutex::new(checkpoint::read(&file).unwrap_or_default()),
+            roots: Mutex::new(saved_volume_roots(root_dir)),
             file,
             turns: KeyedMutex::default(),
             changed: Notify::new(),

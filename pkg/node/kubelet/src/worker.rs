@@ -185,6 +185,9 @@ impl PodWorker {
                 Some(Ok(SyncOutcome::Wait)) => self.retry.reset(),
                 Some(Err(error)) => {
                     self.warn(&desired.pod, &error, "sync pod");
+                    if error.may_be_fault_of_node(self.retry.failures()) {
+                        self.kubelet.starts.note_failure(desired.pod.uid());
+                    }
                     let delay = self.retry.next_delay();
                     self.wake_in(delay);
                 }

@@ -215,7 +215,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     let built = begin_anew(&new, &found.state, before, None, now).and_then(|restored| {
         let aside = take_place(&new, &db, now, false)?;
         let others = found.others.into_iter().map(|other| other.name).collect();
-        Ok(RestoreOutcome { aside, others, learner: found.learner, ..restored })
+        Ok(RestoreOutcome { aside, others, learner: found.learner && !found.non_voting, ..restored })
     });
     let restored = match built {
         Ok(restored) => restored,

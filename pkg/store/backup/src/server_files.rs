@@ -8,11 +8,14 @@ use component_base::durable;
 
 const OWN: &[&str] = &[
     "cluster-settings",
+    "cluster-settings-unset",
     "db",
+    "dropped.json",
     "identity",
     "joining",
     "last-known",
     "lost+found",
+    "refused",
     "reset-flag",
     "settings.json",
     "tls",

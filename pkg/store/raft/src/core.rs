@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::address_hints::AddressHints;
 use crate::batch::{self, Answer, ProposalBatches};
 use crate::config::Config;
+use crate::copies::CopyFindings;
 use crate::errors::{ProposeError, not_sent};
 use crate::identity::MemberIdentity;
 use crate::integrity_state::IntegrityState;
@@ -51,6 +52,7 @@ pub(crate) struct MemberCore {
     /// This member's present address; empty if it has no peers.
     pub(crate) address: watch::Sender<String>,
     pub(crate) hints: AddressHints,
+    pub(crate) copies: Arc<CopyFindings>,
     batches: Arc<ProposalBatches>,
     /// In units of [`PERMIT_BYTES`].
     pub(crate) proposals: Arc<Semaphore>,
@@ -111,6 +113,7 @@ impl MemberCore {
             store: machine.store().clone(),
             address: watch::Sender::new(config.peers.as_ref().map(|peers| peers.advertise.clone()).unwrap_or_default()),
             hints: AddressHints::default(),
+            copies: config.peers.as_ref().map(|peers| peers.copies.clone()).unwrap_or_default(),
             role_changes: crate::role_changes::follow(&raft),
             raft,
             machine,
@@ -154,6 +157,15 @@ impl MemberCore {
 
     pub(crate) fn vote(&self) -> Vote {
         self.raft.server_metrics().borrow_watched().vote
+    }
+
+    /// Ends this member's part in the group, because the machine at `original` has it.
+    pub(crate) fn give_way_to(&self, original: &str) {
+        // A member that has just moved there has called itself.
+        if *self.address.borrow() != original {
+            self.copies.note_original(original);
+            self.identity.note_copied();
+        }
     }
 
     /// A member's name for messages.

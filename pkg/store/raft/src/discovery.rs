@@ -2,10 +2,10 @@
 //!
 //! The membership has the addresses, but only a quorum can change it. So a member that misses others calls every address
 //! that it has heard of. Both sides of a call say where they listen, and the called one adds the addresses that it uses.
-//! All of these are only hints: a link moves when the member itself has answered at its new address. The links then
-//! carry an election, and each member announces its address to the leader.
+//! All of these are only hints: a link moves when the member itself has answered at its new address, and not at
+//! its old one. The links then carry an election, and each member announces its address to the leader.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
 
+use crate::copies::is_copy;
 use crate::core::MemberCore;
 use crate::peer::{PeerLinks, proto};
 
@@ -28,6 +29,9 @@ const CALLS_MAX: usize = 64;
 /// The log names the remedy after this time, and then at this interval.
 const ADVICE_AFTER: Duration = Duration::from_secs(15);
 const ADVICE_EVERY: Duration = Duration::from_secs(300);
+
+/// The finished calls of a search by address, each with the answer of the member that calls the address its own.
+type SearchAnswers = BTreeMap<String, Option<proto::LocateReply>>;
 
 impl MemberCore {
     /// Answers the call of a member that searches, and says that it listens at `address`.
@@ -108,6 +112,8 @@ async fn search(core: &MemberCore, links: &Arc<PeerLinks>, callers: BTreeSet<Str
     let mut waiting: Vec<String> = callers.into_iter().chain(known_addresses(core)).collect();
     let mut called = BTreeSet::from([own.clone()]);
     let mut calls = FuturesUnordered::new();
+    let mut answers = SearchAnswers::new();
+    answers.insert(own.clone(), None);
 
     loop {
         for address in waiting.drain(..) {
@@ -116,17 +122,41 @@ async fn search(core: &MemberCore, links: &Arc<PeerLinks>, callers: BTreeSet<Str
             }
         }
 
-        match calls.next().await {
-            Some((Ok(reply), address)) => {
-                // A virtual address or a balancer may lead to another member the next time.
-                if reply.address == address && links.redirect(reply.member, &address) {
-                    tracing::info!(name = core.name_of(reply.member), address, "found a server at another address");
-                }
-                waiting.push(reply.address);
-                waiting.extend(reply.others);
-            }
-            Some((Err(error), address)) => tracing::debug!(%error, address, "found no server of this cluster"),
-            None => return,
+        let Some((outcome, address)) = calls.next().await else { break };
+        let reply =
+            outcome.inspect_err(|error| tracing::debug!(%error, address, "found no server of this cluster")).ok();
+        if let Some(reply) = &reply {
+            waiting.push(reply.address.clone());
+            waiting.extend_from_slice(&reply.others);
+        }
+
+        // A virtual address or a balancer may lead to another member the next time.
+        let reply = reply.filter(|reply| reply.address == address);
+        answers.insert(address, reply);
+        follow_moves(core, links, &answers);
+    }
+    look_for_original(core, own, &answers);
+}
+
+fn follow_moves(core: &MemberCore, links: &Arc<PeerLinks>, answers: &SearchAnswers) {
+    for proto::LocateReply { member, address, .. } in answers.values().flatten() {
+        let at_old = core.address_in_use(*member).and_then(|old| answers.get(&old));
+        let has_left = at_old.is_some_and(|answer| answer.as_ref().is_none_or(|other| other.member != *member));
+        if has_left && links.redirect(*member, address) {
+            tracing::info!(name = core.name_of(*member), address, "found a server at another address");
+        }
+    }
+}
+
+fn look_for_original(core: &MemberCore, own: &str, answers: &SearchAnswers) {
+    let id = core.identity.id();
+    let Some(listed) = core.nodes().remove(&id) else { return };
+    let others = answers.values().flatten().filter(|reply| reply.member != id);
+    let used: Vec<&str> = others.flat_map(|reply| &reply.others).map(String::as_str).collect();
+
+    for twin in answers.values().flatten().filter(|reply| reply.member == id) {
+        if is_copy(own, &twin.address, &listed.address, &used) {
+            core.give_way_to(&twin.address);
         }
     }
 }

@@ -130,6 +130,11 @@ impl MemberIdentity {
         }
     }
 
+    /// Records that another machine is this member.
+    pub(crate) fn note_copied(&self) {
+        self.note(MembershipStatus::Removed);
+    }
+
     /// Returns true if this is news.
     fn note(&self, standing: MembershipStatus) -> bool {
         self.standing.send_if_modified(|known| {

@@ -48,6 +48,7 @@ mod checkpoint;
 mod checkpointer;
 mod config;
 mod confirm;
+pub mod copies;
 mod core;
 mod directory;
 mod discovery;

@@ -1,6 +1,7 @@
 //! Membership of the group: readable on any member, changed by the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -163,6 +164,7 @@ impl MemberCore {
             if let Some(other) = other {
                 return Err(refuse(format!("{} is the name of member {:016x}", node.name, other.id)));
             }
+            self.refuse_copy(there, &node.address).await?;
             return self.commit(ChangeMembers::SetNodes(BTreeMap::from([(id, node)]))).await;
         }
         if self.machine.was_removed(id) {
@@ -174,6 +176,23 @@ impl MemberCore {
             self.give_way(there, &node.address).await?;
         }
         self.commit(ChangeMembers::AddNodes(BTreeMap::from([(id, node)]))).await
+    }
+
+    /// Refuses a new `address` for the member `there` while that still answers at its old one.
+    async fn refuse_copy(&self, there: &Member, address: &str) -> Result<(), ProposeError> {
+        let is_own = there.id == self.identity.id();
+        // No other machine can mistake it for the original.
+        let is_apart = is_own && address.parse::<SocketAddr>().is_ok_and(|new| new.ip().is_loopback());
+        let Some(links) = self.links.as_ref().filter(|_| there.address != address && !is_apart) else { return Ok(()) };
+        let own = self.address.borrow().clone();
+        if !links.finds_at(there.id, &there.address, &own).await {
+            return Ok(());
+        }
+
+        if is_own && own == address {
+            self.give_way_to(&there.address);
+        }
+        Err(refuse(format!("{} still answers at {}, so the machine at {address} is a copy", there.name, there.address)))
     }
 
     /// Removes the member `there`, whose name a new member at `address` wants, if it is dead. A non-voter with the same

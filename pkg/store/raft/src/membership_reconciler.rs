@@ -207,7 +207,10 @@ impl MembershipReconciler {
         if self.announced.is_some_and(|at| at.elapsed() < ANNOUNCE_PAUSE) {
             return true;
         }
-        self.announced = Some(Instant::now());
+        if self.announced.replace(Instant::now()).is_none() {
+            // The search tells a move from a copy.
+            self.core.hints.news.notify_one();
+        }
         let change = MembershipChange::Add { id, node: own.clone() };
         // The leader cannot reach this member before it knows the address, so this member has to find the leader.
         match self.core.change_anywhere(change).await {

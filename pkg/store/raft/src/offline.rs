@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::executor::block_on;
+use futures::future::BoxFuture;
 use mvcc::Store;
 use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
@@ -20,8 +21,11 @@ use crate::checkpoint::{CheckpointError, CheckpointMeta, LoadedCheckpoint};
 use crate::config::Config;
 use crate::directory::{DataDirectory, FormatMarker, OpenError, read_marker, unlikely_twice, write_marker};
 use crate::disk::{Disk, RealDisk};
+use crate::identity::MemberIdentity;
 use crate::log::{LogConfig, LogStore};
+use crate::peer::{PeerLinks, TcpDialer};
 use crate::start::load;
+use crate::timing::{Timeouts, Timing};
 use crate::types::{LogId, Membership, PeerNode, StoredMembership, Vote};
 
 /// The entry after which a new group's log begins, as if that entry had added its member.
@@ -49,6 +53,18 @@ pub fn owner(path: &Path) -> Result<Option<StoreOwner>, OpenError> {
     Ok(read_marker(path)?.as_ref().map(StoreOwner::from))
 }
 
+/// Tells the member at `original` that a refused copy of it runs at `own`. The copy's store stays closed.
+pub fn report_copy<'a>(
+    owner: &StoreOwner,
+    tls: &rustls::ClientConfig,
+    original: &'a str,
+    own: &'a str,
+) -> BoxFuture<'a, io::Result<()>> {
+    let identity = Arc::new(MemberIdentity::new(owner.member, owner.cluster, None));
+    let links = PeerLinks::new(tls, Arc::new(TcpDialer), identity, Arc::new(Timeouts::new(Timing::default())));
+    Box::pin(async move { links.report_copy(original, own).await })
+}
+
 /// Another member of the group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerMember {
@@ -67,6 +83,8 @@ pub struct OfflineStore {
     pub others: Vec<PeerMember>,
     /// It was no voter, so more than the newest writes may be missing.
     pub learner: bool,
+    /// It had joined to stay without a vote.
+    pub non_voting: bool,
     /// Keeps other processes out of the directory while this value lives.
     pub directory: DataDirectory,
 }
@@ -101,6 +119,7 @@ pub fn read(path: &Path) -> Result<OfflineStore, OpenError> {
     Ok(OfflineStore {
         others,
         learner: !membership.voter_ids().any(|id| id == owner.member),
+        non_voting: membership.nodes().any(|(id, node)| *id == owner.member && node.non_voting),
         state: store.snapshot(),
         owner,
         directory,

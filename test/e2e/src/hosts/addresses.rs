@@ -26,7 +26,7 @@ const ADDRESSES_V6: [&str; 3] = ["fd08::200", "fd08::210", "fd08::211"];
 const PATIENCE: Duration = Duration::from_millis(250);
 /// The longest time without a success. It is generous, because all hosts share one machine; an idle
 /// machine needs less than two seconds.
-const GAP_MAX: Duration = Duration::from_secs(15);
+pub(super) const GAP_MAX: Duration = Duration::from_secs(15);
 /// Leaves CPU time to the cluster.
 const BETWEEN_REQUESTS: Duration = Duration::from_millis(40);
 /// Successes after which a client has certainly moved on.
@@ -131,7 +131,7 @@ fn moves_on(
 }
 
 /// Waits until exactly one server has the address.
-fn find_holder(servers: &[Host], vip: &str) -> anyhow::Result<usize> {
+pub(super) fn find_holder(servers: &[Host], vip: &str) -> anyhow::Result<usize> {
     let holds =
         |server: &Host| server.run("ip addr show dev eth0").is_ok_and(|text| text.contains(&format!(" {vip}/")));
     eventually(|| {
@@ -242,7 +242,7 @@ fn web_client(url: &str) -> impl FnMut() -> bool + Send + use<> {
 }
 
 /// A client that sends one request after the other.
-struct Client {
+pub(super) struct Client {
     successes: Arc<AtomicU64>,
     ended: Arc<AtomicBool>,
     /// Returns the longest time between two successes.
@@ -250,7 +250,7 @@ struct Client {
 }
 
 impl Client {
-    fn start(mut request: impl FnMut() -> bool + Send + 'static) -> Self {
+    pub(super) fn start(mut request: impl FnMut() -> bool + Send + 'static) -> Self {
         let successes = Arc::new(AtomicU64::new(0));
         let ended = Arc::new(AtomicBool::new(false));
         let count = successes.clone();
@@ -272,7 +272,7 @@ impl Client {
     }
 
     /// Waits until the requests succeed again, and returns the longest time without a success.
-    fn finish(self, begun: Instant) -> anyhow::Result<Duration> {
+    pub(super) fn finish(self, begun: Instant) -> anyhow::Result<Duration> {
         let before = self.successes.load(Ordering::Relaxed);
         let outcome = eventually(|| {
             let after = self.successes.load(Ordering::Relaxed) - before;

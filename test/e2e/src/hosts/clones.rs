@@ -64,7 +64,7 @@ pub fn are_refused() -> anyhow::Result<()> {
 }
 
 /// Copies the keys, the saved pods with their network, and even the boot ID.
-fn copy_machine(original: &Host, copy: &Host) -> anyhow::Result<()> {
+pub(super) fn copy_machine(original: &Host, copy: &Host) -> anyhow::Result<()> {
     fs::write(copy.path("/run/boot_id"), fs::read(original.path("/run/boot_id"))?)?;
     let [from, to] = [original, copy].map(|host| host.dir.join("data/agent").display().to_string());
     host::shell(&format!(
@@ -80,7 +80,7 @@ fn block(host: &Host, packets: &str) -> anyhow::Result<()> {
     .map(drop)
 }
 
-fn runs_pods(host: &Host, count: usize) -> anyhow::Result<()> {
+pub(super) fn runs_pods(host: &Host, count: usize) -> anyhow::Result<()> {
     eventually(|| {
         let pods = pod_processes(host);
         ensure!(pods.len() == count, "{} runs {pods:?}", host.name);

@@ -61,6 +61,17 @@ impl Host {
         self.connect()
     }
 
+    /// Cuts the power, and returns with a new disk that has only the configuration and the image `web`.
+    pub fn reinstall(&mut self) -> anyhow::Result<()> {
+        self.switch_off()?;
+        std::fs::remove_dir_all(self.dir.join("data"))?;
+        std::fs::remove_file(self.kubeconfig())?;
+
+        std::fs::create_dir_all(self.dir.join("data/agent/images"))?;
+        self.add_images(&["web-v1"])?;
+        self.boot()
+    }
+
     pub fn reboot(&mut self) -> anyhow::Result<()> {
         self.switch_off()?;
         self.boot()

@@ -74,6 +74,8 @@ impl Server {
                     }
                 };
                 let config = Config {
+                    cluster: Some(1),
+                    stranger: watch::Sender::default(),
                     fitness: told,
                     can_hand_over: watch::Sender::default(),
                     has_others: true,

@@ -6,7 +6,6 @@ mod local_data;
 mod rejoin;
 pub(crate) mod removal;
 mod sole_data;
-mod succession;
 
 use anyhow::{Context as _, ensure};
 use component_base::cleanup::{Unmount, unmount_below};

@@ -77,7 +77,15 @@ impl Rejoin {
         let configured = service.settings.values.get("server").and_then(|value| value.texts.first().cloned());
         let earlier = JoinRedirection::find(&data_dir, configured.as_deref())?;
         let (earlier_url, earlier_token) = earlier.map(|earlier| (earlier.server, earlier.token)).unzip();
-        let url = options.server.clone().or(earlier_url).or(configured).context("give a working server as --server")?;
+        let vip = service.setting("vip").parse().ok().zip(service.setting("https-listen-port").parse().ok());
+        let at_vip = vip.map(|(vip, port)| format!("https://{}", std::net::SocketAddr::new(vip, port)));
+        let url = options
+            .server
+            .clone()
+            .or(earlier_url)
+            .or(configured)
+            .or(at_vip)
+            .context("give a working server as --server")?;
         let token = match options.token.read()?.or(earlier_token.flatten()) {
             Some(token) => token,
             None => known_token(&service)?.ok_or(join::Error::TokenNeeded)?,
@@ -120,7 +128,7 @@ impl Rejoin {
             return Err(error);
         }
 
-        server::successor::forget(&self.data_dir)?;
+        succession::restored::forget(&self.data_dir)?;
         // Without data and without this request, a start would begin a new cluster.
         JoinRedirection::request(&self.data_dir, &self.url, &self.token)?;
         if has_data {

@@ -12,8 +12,8 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::DeleteParams;
 use serde_json::Value;
 
+use super::drain;
 use super::sole_data::SoleData;
-use super::{drain, succession};
 use crate::question::{ask, choose};
 use crate::volume::cluster::{VolumeCluster, explain, unless_gone};
 use crate::volume::requests;
@@ -152,7 +152,7 @@ impl<'a> MachineRemoval<'a> {
         // Under `coracle cluster apply`, the lock may have been lost while the question was open.
         tokio::task::yield_now().await;
         if let Some(new) = self.successor {
-            succession::hand_over(&self.client, node, new).await?;
+            succession::inheritance::hand_over(&self.client, node, new).await.map_err(explain)?;
         }
 
         drain::set_cordoned(&self.client, self.name, true).await?;

@@ -147,7 +147,7 @@ fn replace_store(
         rehearsal::mark(data_dir)?;
     }
     server.add_settings(settings)?;
-    server::successor::forget(data_dir)?;
+    succession::restored::forget(data_dir)?;
 
     let restored = restore::restore((&path, archive), replaces, data_dir, SystemClock.wall().as_secs(), &mut drop)?;
     println!("Restored {} objects{}.", restored.objects, describe_aside(restored.aside.as_ref()));

@@ -12,10 +12,10 @@ use backup::restore::{self, PeerMember};
 use client::{Api, Cached as _, Client, raw};
 use failover::suspicion::{is_lost, is_server};
 use futures::future::join_all;
-use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::{DeleteParams, ListParams};
+use k8s_openapi::api::core::v1::Node;
+use kube::api::ListParams;
 use offsite::lines::LineId;
-use server::successor::{SECRET, SuccessorNotice};
+use succession::{SECRET, SuccessorNotice};
 use volume_api::inventory::{self, InventoryError, InventoryRequest};
 
 use super::request::{RecoveryRequest, RunningCluster};
@@ -194,13 +194,7 @@ pub async fn gather(
 }
 
 async fn retire(client: &Client, node: &str) -> anyhow::Result<()> {
-    unless_gone(Api::<Node>::all(client.clone()).delete(node, &DeleteParams::default()).await)?;
-
-    let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
-    for pod in Api::<Pod>::all(client.clone()).list(&on_node).await.map_err(explain)? {
-        let pods = Api::<Pod>::namespaced(client.clone(), pod.metadata.namespace.as_deref().unwrap_or_default());
-        unless_gone(pods.delete(pod.name(), &DeleteParams::default().grace_period(0)).await)?;
-    }
+    succession::takeover::retire(client, node).await.map_err(explain)?;
     println!("Deleted the Node {node} and its pods.");
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The problems that only the servers can find. Each server looks when it is asked, so nothing runs in between.
 
 mod findings;
+mod ingresses;
 pub mod metrics;
 
 use std::net::SocketAddr;
@@ -34,6 +35,7 @@ pub struct ServerProblems {
     pub storage: Storage,
     pub rotations: Rotations,
     pub links: LossyLinks,
+    pub auditor: Option<Arc<audit::Auditor>>,
 }
 
 impl ServerProblems {
@@ -41,7 +43,30 @@ impl ServerProblems {
     pub fn answerer(&self, others: Answerer) -> Answerer {
         let this = self.clone();
         let others = CLOSED_PORTS.answerer(others, |addresses| Box::pin(closed_among(addresses)));
-        FINDINGS.answerer(others, move |(): ()| Box::pin(std::future::ready(this.own_findings())))
+        FINDINGS.answerer(others, move |(): ()| Box::pin(this.clone().examine()))
+    }
+
+    async fn examine(self) -> ServerFindings {
+        let mut findings = self.own_findings();
+        let (of_audit, ()) = tokio::join!(
+            self.audit_problem(),
+            ingresses::add_own(&self.context, self.storage.is_alone(), &mut findings)
+        );
+        findings.problems.extend(of_audit);
+        findings
+    }
+
+    async fn audit_problem(&self) -> Option<Problem> {
+        if !self.auditor.as_ref()?.refuses_requests().await {
+            return None;
+        }
+
+        let name = &self.context.node_name;
+        let file = self.context.options.audit.audit_log_path.as_ref()?.display();
+        let message = format!("server {name}: it refuses requests, because it cannot write the audit log {file}");
+        let remedy = "Free space on that disk, or repair it. To go on with gaps in the log, run \
+            `coracle settings set audit-log-mode=blocking` as root on a server.";
+        Some(Problem::new(area::SERVERS, "AuditLogFailing", name, message, remedy))
     }
 
     fn own_findings(&self) -> ServerFindings {
@@ -55,12 +80,13 @@ impl ServerProblems {
                 failover::node_faults::LINK_LOSES_PACKETS,
                 name,
                 message,
-                "Check its cable and its network.",
+                "Check its cable and its network. `ip -s link` there counts the errors.",
             ));
         }
+        problems.extend(crate::rivals::problems(&self.context));
         for file in self.context.failed_manifests.borrow().iter() {
             let message = format!("server {name}: it cannot apply the manifest {file}");
-            let remedy = "Correct the file. `kubectl get events -n kube-system` shows the error.";
+            let remedy = "Correct the file. `coracle kubectl get events -n kube-system` shows the error.";
             problems.push(Problem::new(area::CHARTS, "ManifestFailed", name, message, remedy));
         }
         for policy in self.context.awaited_policies.borrow().iter().take(POLICIES_SHOWN) {
@@ -69,9 +95,12 @@ impl ServerProblems {
                 built_in_pods::WAIT_MINUTES_MAX,
                 dns::PORT
             );
-            let remedy =
-                "Allow port 53 of the pods k8s-app=kube-dns in kube-system in that policy, or its pods lose DNS.";
-            problems.push(Problem::new(area::NETWORK, "OutdatedDNSPort", &policy.to_string(), message, remedy));
+            let remedy = format!(
+                "Allow port 53 of the pods k8s-app=kube-dns in kube-system in that policy, or its pods lose DNS: \
+                 `coracle kubectl edit networkpolicy -n {} {}`.",
+                policy.namespace, policy.name
+            );
+            problems.push(Problem::new(area::NETWORK, "OutdatedDNSPort", &policy.to_string(), message, &remedy));
         }
 
         let options = &self.context.options;
@@ -81,11 +110,12 @@ impl ServerProblems {
             api: (!options.disable_apiserver).then_some(api),
             keys: self.rotations.own_report(),
             problems,
+            ..ServerFindings::default()
         }
     }
 
-    /// The response of `GET /v1-coracle/problems`.
-    pub async fn of_all(&self) -> Vec<Problem> {
+    /// The response of `GET /v1-coracle/problems`. There is no `admin` until the server has started.
+    pub async fn of_all(&self, admin: Option<&client::Client>) -> Vec<Problem> {
         let members = peer_topic::members(&self.storage, &self.context.node_name).await;
         let mut servers = join_all(members.iter().map(|member| self.ask(member))).await;
 
@@ -104,13 +134,23 @@ impl ServerProblems {
                 Err(why) => server.findings = Err(why),
             }
         }
-        findings::judge(&servers, &self.context.node_name)
+
+        let mut problems = findings::judge(&servers, &self.context.node_name);
+        // The status of a server that is not ready says itself that no objects were checked.
+        if let Some(admin) = admin
+            && self.audit_problem().await.is_none()
+        {
+            let has_gateway = servers.iter().any(|it| !it.findings.as_ref().is_ok_and(|own| own.lacks_gateway));
+            problems.extend(ingresses::unserved(admin, has_gateway).await);
+        }
+        problems
     }
 
     async fn ask(&self, member: &Member) -> AskedServer {
         AskedServer {
             name: member.name.clone(),
             peer_address: member.address.parse().ok(),
+            usual_api_port: self.context.options.api.https_listen_port,
             is_known_absent: !member.reachable(),
             findings: FINDINGS.ask(&self.storage, member, &(), ANSWER_LIMIT).await,
             cannot_reach: Vec::new(),

@@ -1,10 +1,12 @@
 //! This server's part in the settings of the cluster.
 //!
-//! `start` finds the values before the store is open, and `follower` publishes this server's own and follows the others'.
-//! `peers` asks the other servers, and `check` finds a wrong value without using it.
+//! `cluster_settings::plan` decides. `start` finds the values before the store is open, `changes` has every change checked
+//! and stores it, and `follower` applies the results. `peers` asks the other servers, and `check` finds a wrong value without using it.
 
+mod changes;
 mod check;
 mod follower;
+mod newer;
 mod peers;
 pub mod pod_network;
 mod start;

@@ -4,17 +4,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use apimachinery::tree::json;
-use apimachinery::{ApiError, ApiResult};
-use cluster_settings::{ServerSettingsReport, SettingValues, SettingsChange, SettingsRecord, SettingsReport};
+use cluster_settings::plan::{CheckAnswer, OwnSettings, Proposal};
+use cluster_settings::{Refusal, ServerSettingsReport, SettingValues, SettingsRecord, SettingsReport};
 use config::ServerOptions;
 use config::cluster_wide::RULES;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use storage::{Member, Storage, UpdateError};
+use storage::{Member, Storage};
 
 use super::start::StartSettings;
 use super::{check, stored, surroundings};
@@ -25,7 +25,6 @@ use crate::peer_topic::{self, NoAnswer, PeerTopic};
 const TOPIC: PeerTopic = PeerTopic(b"settings:");
 const REPORT_LIMIT: Duration = Duration::from_secs(3);
 const SCRATCH_PREFIX: &str = ".tried-settings-";
-const ATTEMPTS_MAX: usize = 10;
 const CHECK_LIMIT: Duration = Duration::from_secs(25);
 
 #[derive(Serialize, Deserialize)]
@@ -56,7 +55,7 @@ fn remove_scratch_directories(data_dir: &Path) {
 pub struct SettingsPeers {
     pub(super) context: Arc<ServerContext>,
     pub(super) storage: Storage,
-    pub(super) own: Mutex<Arc<StartSettings>>,
+    pub(super) start: Mutex<Arc<StartSettings>>,
     pub(super) report: Mutex<ServerSettingsReport>,
     pub(super) ready_since: Mutex<Option<Instant>>,
 }
@@ -66,12 +65,12 @@ impl SettingsPeers {
     pub fn new(
         context: Arc<ServerContext>,
         storage: Storage,
-        own: StartSettings,
+        start: StartSettings,
         others: storage::Answerer,
     ) -> Arc<Self> {
         remove_scratch_directories(&context.options.common.data_dir);
-        let own = Mutex::new(Arc::new(own));
-        let peers = Arc::new(Self { context, storage, own, report: Mutex::default(), ready_since: Mutex::default() });
+        let start = Mutex::new(Arc::new(start));
+        let peers = Arc::new(Self { context, storage, start, report: Mutex::default(), ready_since: Mutex::default() });
         let this = peers.clone();
         peers.storage.answer_with(TOPIC.answerer(others, move |question| {
             let this = this.clone();
@@ -90,7 +89,8 @@ impl SettingsPeers {
         match question {
             PeerQuestion::Report => {}
             PeerQuestion::Check(record, keys) => {
-                report.problem = self.check_change(&record, &keys).await.err().map(|error| format!("{error:#}"));
+                let own = self.start.lock().own.clone();
+                report.problem = self.check_change(&own, &record, &keys).await.err().map(|error| format!("{error:#}"));
             }
             PeerQuestion::LeaveControllersTo(home) => {
                 crate::backup_home::leave_controllers_to(&self.context, &home).await
@@ -126,58 +126,43 @@ impl SettingsPeers {
     }
 
     pub fn for_joining_server(&self) -> Value {
-        json!(stored::read(&self.storage).1.unwrap_or_default())
+        let (revision, record) = stored::read(&self.storage);
+        let revision = if record.is_ok() { revision } else { 0 };
+        let mut record = json!(record.unwrap_or_default());
+        record["revision"] = revision.into();
+        record
     }
 
     pub async fn ask_for_controllers(&self) {
         self.ask_all(&PeerQuestion::LeaveControllersTo(self.context.node_name.clone())).await;
     }
 
-    /// Stores a change that no server objects to, and returns its revision. A server that is down checks it when it returns.
-    pub async fn change(&self, change: &SettingsChange) -> ApiResult<u64> {
-        let unavailable = |error: &dyn std::fmt::Display| ApiError::service_unavailable(error.to_string());
-        for _ in 0..ATTEMPTS_MAX {
-            self.storage.read_barrier().await.map_err(|error| unavailable(&error))?;
-            let (revision, record) = stored::read(&self.storage);
-            let record = self.checked(record.map_err(ApiError::internal)?, change).await;
-            let record =
-                record.map_err(|error| ApiError::new(422, "Invalid", format!("nothing is changed: {error:#}")))?;
-
-            match stored::replace(&self.storage, revision, &record).await {
-                Ok(()) => return Ok(stored::read(&self.storage).0),
-                Err(UpdateError::Refused(_)) => {}
-                Err(error) => return Err(unavailable(&error)),
-            }
+    /// Has all servers check a proposal. `own` is this server's state if it passes.
+    pub(super) async fn checked(&self, proposal: Proposal, own: &OwnSettings) -> Result<SettingsRecord, Refusal> {
+        if proposal.keys.is_empty() {
+            return proposal.decide(Vec::new());
         }
-        Err(unavailable(&stored::ConcurrentChange))
+
+        let members = self.members().await;
+        let answers = join_all(members.iter().map(|member| self.opinion_of(member, &proposal, own))).await;
+        proposal.decide(members.into_iter().map(|member| member.name).zip(answers).collect())
     }
 
-    async fn checked(&self, mut record: SettingsRecord, change: &SettingsChange) -> anyhow::Result<SettingsRecord> {
-        let old = record.values(&RULES);
-        for (key, value) in &change.values {
-            ensure!(RULES.rules.contains_key(key), "this server has no cluster-wide setting {key:?}");
-            ensure!(
-                RULES.allows(key, old.get(key), value.as_ref()),
-                "{key} {} is in use; it can only get a range of the other address family, after a comma",
-                RULES.describe(key, old.get(key))
-            );
-            ensure!(
-                RULES.is_public(key) || self.encrypts(),
-                "{key} is a secret, and this cluster does not encrypt Secrets; run `coracle secrets-encrypt enable` first"
-            );
+    async fn opinion_of(&self, member: &Member, proposal: &Proposal, own: &OwnSettings) -> CheckAnswer {
+        if member.id == self.storage.node_id() {
+            let checking = self.check_change(own, &proposal.record, &proposal.keys);
+            return match tokio::time::timeout(CHECK_LIMIT, checking).await {
+                Ok(Ok(())) => CheckAnswer::Agrees,
+                Ok(Err(error)) => CheckAnswer::Objects(format!("{error:#}")),
+                Err(_) => CheckAnswer::Objects("the check has taken too long".to_owned()),
+            };
         }
 
-        record.change(change);
-        let question = PeerQuestion::Check(record.clone(), change.values.keys().cloned().collect());
-        for (name, answer) in self.ask_all(&question).await {
-            match answer.map(|report| report.problem) {
-                Ok(Some(problem)) => bail!("server {name}: {problem}"),
-                Err(why @ NoAnswer::Earlier) => bail!("server {name}: {why}; upgrade all servers first"),
-                Err(NoAnswer::Silent) if name == self.context.node_name => bail!("the check has taken too long"),
-                Ok(None) | Err(NoAnswer::Silent) => {}
-            }
+        match self.ask(member, &PeerQuestion::Check(proposal.record.clone(), proposal.keys.clone())).await {
+            Ok(report) => report.problem.map_or(CheckAnswer::Agrees, CheckAnswer::Objects),
+            Err(NoAnswer::Silent) => CheckAnswer::Silent,
+            Err(NoAnswer::Earlier) => CheckAnswer::EarlierVersion,
         }
-        Ok(record)
     }
 
     pub(super) fn encrypts(&self) -> bool {
@@ -210,10 +195,10 @@ impl SettingsPeers {
         Ok((options, authentication))
     }
 
-    async fn check_change(&self, record: &SettingsRecord, keys: &[String]) -> anyhow::Result<()> {
-        let own = self.own.lock().clone();
+    async fn check_change(&self, own: &OwnSettings, record: &SettingsRecord, keys: &[String]) -> anyhow::Result<()> {
+        let start = self.start.lock().clone();
         let files = self.scratch_directory()?;
-        let (options, _) = self.try_values(&own, &own.values_in(record), files.path()).await?;
+        let (options, _) = self.try_values(&start, &own.values_in(record, &RULES), files.path()).await?;
         surroundings::check(&self.context, &self.storage, &options, keys).await
     }
 }

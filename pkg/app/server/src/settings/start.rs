@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use cluster_settings::plan::OwnSettings;
 use cluster_settings::{
-    STORE_KEY, SavedSettings, ServerDeclaration, SettingEffect, SettingValue, SettingValues, SettingsChange,
-    SettingsRecord,
+    LocalUnset, STORE_KEY, SavedSettings, SettingValue, SettingValues, SettingsChange, SettingsRecord,
 };
 use config::ServerOptions;
 use config::cluster_wide::RULES;
@@ -15,16 +15,18 @@ use join::protocol::SharedSettings;
 use membership::{ServerDirectory, reset};
 use overlay::Backend;
 
-use super::check;
+use super::{check, newer};
 
 #[derive(Clone)]
 pub struct StartSettings {
     /// The server's own flags and files.
     pub(super) flags: ServerOptions,
-    pub(super) server: String,
-    pub(super) own: SettingValues,
-    /// See [`ServerDeclaration::before`].
-    pub(super) before: Option<SettingValues>,
+    pub(super) own: OwnSettings,
+    pub(super) unset: LocalUnset,
+    /// The revision of the saved record.
+    pub(super) revision: u64,
+    /// The options with the edits that wait for the cluster's checks, if there are any.
+    pub proposed: Option<Box<ServerOptions>>,
     /// Values that a restored record lacks: from the snapshot's header, and from the data that it has replaced.
     pub(super) inherited: SettingValues,
     /// A restore has brought back another backend than the WireGuard of this server, and the store does not know yet.
@@ -54,17 +56,10 @@ pub fn recorded_in(state: &backup::restore::StoreState, keys: pki::SecretKeys) -
     Ok(SettingsRecord::parse(encryption.open(stored).body())?)
 }
 
-pub(super) fn to_wireguard() -> SettingsChange {
+pub(super) fn set_wireguard(record: &mut SettingsRecord, server: &str) {
     let value = SettingValue::new(vec![Backend::WireGuard.as_str().to_owned()]);
-    SettingsChange { values: [("flannel-backend".to_owned(), Some(value))].into() }
-}
-
-/// The values of `base`, but those of `other` for some keys.
-pub(super) fn mixed(base: &SettingValues, other: &SettingValues, is_of_other: impl Fn(&str) -> bool) -> SettingValues {
-    let mut values = base.clone();
-    values.retain(|key, _| !is_of_other(key));
-    values.extend(other.clone().into_iter().filter(|(key, _)| is_of_other(key)));
-    values
+    let change = SettingsChange { values: [("flannel-backend".to_owned(), Some(value))].into() };
+    record.change(&change, &[server.to_owned()]);
 }
 
 impl StartSettings {
@@ -78,15 +73,37 @@ impl StartSettings {
 
         let mut settings = Self::of_last_run(flags)?;
         if !settings.has_joined {
-            settings.record = settings.ask_cluster().await?;
+            if let Some(record) = settings.ask_cluster().await? {
+                settings.arrive_at(record)?;
+            }
         } else if let Some(header) = reset::snapshot_settings(&data_dir)? {
-            settings.record = settings.read_restored(&header)?;
+            let record = settings.read_restored(&header)?;
+            settings.arrive_at(record)?;
             settings.keep_later_additions(&header).await;
             settings.keep_wireguard(&header);
         }
 
-        let options = settings.merge(&SavedSettings::files_directory(&data_dir)).await?;
+        let files = SavedSettings::files_directory(&data_dir);
+        let options = match settings.merge(&files).await {
+            Err(error) if settings.has_joined => settings.merge_newer(&files).await.ok_or(error)?,
+            outcome => outcome?,
+        };
         Ok((settings, options))
+    }
+
+    /// The cluster may have dropped the value that keeps this server down.
+    async fn merge_newer(&mut self, files: &Path) -> Option<ServerOptions> {
+        self.record = newer::ask_others(&self.flags, self.revision).await?;
+        let options = self.merge(files).await.ok()?;
+        tracing::info!("the settings of the last run fail; starting with newer ones from another server");
+        Some(options)
+    }
+
+    /// After a join or a restore, the cluster has yet to check this server's values.
+    fn arrive_at(&mut self, record: SettingsRecord) -> anyhow::Result<()> {
+        self.own = OwnSettings::new(&self.own.server, &self.flags.own_settings()?, None, &record, &RULES);
+        self.record = record;
+        Ok(())
     }
 
     fn of_last_run(flags: ServerOptions) -> anyhow::Result<Self> {
@@ -99,12 +116,29 @@ impl StartSettings {
             None
         });
 
-        let (before, record) = saved.map(|saved| (saved.own, saved.record)).unzip();
+        let record = saved.as_ref().map(|saved| saved.record.clone()).unwrap_or_default();
+        let server = host::identity::node_name(flags.node.node_name.as_deref())?;
+        let mut own = OwnSettings::new(&server, &flags.own_settings()?, saved.as_ref(), &record, &RULES);
+        if saved.is_none() {
+            own = own.trusted();
+        }
+        // The cluster that replaces this server's data may have other ranges.
+        if !flags.reset.resync {
+            own.check_ranges(&record, &RULES).with_context(|| {
+                let used = record.values(&RULES);
+                let ranges = RULES.rules.iter().filter(|(_, rules)| rules.is_range);
+                let ranges =
+                    Vec::from_iter(ranges.map(|(key, _)| format!("{key} {}", RULES.describe(key, used.get(key)))));
+                format!("this server's files must keep the cluster's ranges ({})", ranges.join(" and "))
+            })?;
+        }
+
         Ok(Self {
-            record: record.unwrap_or_default(),
-            server: host::identity::node_name(flags.node.node_name.as_deref())?,
-            own: flags.own_settings()?,
-            before,
+            record,
+            own,
+            unset: if saved.is_some() { LocalUnset::read(data_dir)? } else { LocalUnset::default() },
+            revision: saved.map_or(0, |saved| saved.revision),
+            proposed: None,
             inherited: SettingValues::new(),
             keeps_wireguard: false,
             values: SettingValues::new(),
@@ -113,11 +147,11 @@ impl StartSettings {
         })
     }
 
-    async fn ask_cluster(&self) -> anyhow::Result<SettingsRecord> {
+    async fn ask_cluster(&self) -> anyhow::Result<Option<SettingsRecord>> {
         let member = &self.flags.member;
-        let (Some(url), Some(token)) = (&member.server, member.token.read()?) else { return Ok(Default::default()) };
+        let (Some(url), Some(token)) = (&member.server, member.token.read()?) else { return Ok(None) };
         let record = ClusterClient::find(url, &token, None).await?.request_settings().await?;
-        Ok(record.map(|record| SettingsRecord::parse(record.to_string().as_bytes())).transpose()?.unwrap_or_default())
+        Ok(record.map(|record| SettingsRecord::parse(record.to_string().as_bytes())).transpose()?)
     }
 
     fn read_restored(&mut self, header: &SharedSettings) -> anyhow::Result<SettingsRecord> {
@@ -131,7 +165,7 @@ impl StartSettings {
 
         // The default of --cluster-dns follows --service-cidr, which comes first in this order.
         for (flag, text) in header.iter().rev() {
-            let so_far = self.flags.with_settings(&self.own, &self.inherited, data_dir)?.shared_settings();
+            let so_far = self.flags.with_settings(&self.own.files, &self.inherited, data_dir)?.shared_settings();
             if so_far.get(flag) != Some(text) {
                 self.inherited.insert(flag.trim_start_matches('-').to_owned(), SettingValue::new(vec![text.clone()]));
             }
@@ -154,8 +188,8 @@ impl StartSettings {
         }
 
         more.record.inherit(&more.inherited);
-        more.values = more.values_in(&more.record);
-        match more.checked_options(&SavedSettings::files_directory(&self.flags.common.data_dir)).await {
+        let values = more.own.start(&more.record, &RULES).wanted;
+        match more.checked_options(&values, &SavedSettings::files_directory(&self.flags.common.data_dir)).await {
             Ok(_) => *self = more,
             Err(error) => tracing::warn!("keeping no setting from after the snapshot: {error:#}"),
         }
@@ -164,12 +198,19 @@ impl StartSettings {
     /// The running nodes would follow the snapshot's backend, and send clear text.
     fn keep_wireguard(&mut self, header: &SharedSettings) {
         let backend_in = |values: &SettingValues| values.get("flannel-backend")?.joined().parse().ok();
-        let used = self.values_before_restore().as_ref().and_then(backend_in).or_else(|| backend_in(&self.own));
+        let used = self.values_before_restore().as_ref().and_then(backend_in).or_else(|| backend_in(&self.own.files));
         let restored = header.get("--flannel-backend").and_then(|name| name.parse().ok());
         if used == Some(Backend::WireGuard) && restored.is_some() && restored != used {
             tracing::warn!("the snapshot has another flannel-backend; keeping wireguard-native");
             self.keeps_wireguard = true;
-            self.record.change(&to_wireguard());
+        }
+
+        // This server's older file would outweigh that of the server which has turned WireGuard on.
+        let wanted = backend_in(&self.own.start(&self.record, &RULES).wanted);
+        let is_overruled = backend_in(&self.own.files).is_some_and(|own| Some(own) != wanted);
+        self.keeps_wireguard |= wanted == Some(Backend::WireGuard) && is_overruled;
+        if self.keeps_wireguard {
+            set_wireguard(&mut self.record, &self.own.server);
         }
     }
 
@@ -191,22 +232,12 @@ impl StartSettings {
 
     /// A join that is interrupted may go on while the cluster cannot be asked.
     pub fn save_for_join(&self, keys: &pki::SecretKeys) -> anyhow::Result<()> {
-        let record = self.record.with(self.declaration(&[]), &RULES);
-        let saved = SavedSettings { server: self.server.clone(), own: self.own.clone(), record };
+        let saved = self.own.to_saved(&self.record, 0, &RULES);
         Ok(saved.write(&self.flags.common.data_dir, keys, &RULES)?)
     }
 
-    pub(super) fn declaration<'a>(&'a self, members: &'a [String]) -> ServerDeclaration<'a> {
-        ServerDeclaration { server: &self.server, now: &self.own, before: self.before.as_ref(), members }
-    }
-
-    /// The values of this server in a cluster with this record.
-    pub(super) fn values_in(&self, record: &SettingsRecord) -> SettingValues {
-        record.with(self.declaration(&[]), &RULES).values_of(&self.server, &RULES)
-    }
-
     pub(super) fn options_with(&self, values: &SettingValues, files: &Path) -> anyhow::Result<ServerOptions> {
-        let mut options = self.flags.with_settings(&self.own, values, files)?.with_implied();
+        let mut options = self.flags.with_settings(&self.own.files, values, files)?.with_implied();
         // Other servers make the backups that they have asked for.
         if options.disable_controller_manager && !self.flags.volumes.volume_backups {
             options.volumes.volume_backups = false;
@@ -216,31 +247,57 @@ impl StartSettings {
 
     /// Whether the user has just given this server the key.
     pub fn is_new(&self, key: &str) -> bool {
-        let is_edited = self.before.as_ref().is_some_and(|before| before.get(key) != self.own.get(key));
-        self.own.contains_key(key) && (is_edited || !self.has_joined)
+        let is_edited = self.own.is_edited(key) && !self.own.is_newcomer && !self.own.is_refused;
+        self.own.files.contains_key(key) && (is_edited || !self.has_joined)
     }
 
     async fn merge(&mut self, files: &Path) -> anyhow::Result<ServerOptions> {
-        self.values = self.values_in(&self.record);
-        let outcome = self.checked_options(files).await;
-        if outcome.is_ok() || self.values == self.own {
-            return outcome;
+        let record = self.unset.applied_to(&self.record, &self.own.server, &RULES);
+        let mut outcome = self.merge_with(&record, files).await;
+        // Nothing has checked an `unset` on the stopped server.
+        if outcome.is_err() && record != self.record {
+            outcome = self.merge_with(&self.record.clone(), files).await.or(outcome);
         }
-
-        // Another server's bucket must not keep this one down; the status names the problem. The protections of the API
-        // are never left out.
-        if self.before.as_ref().is_none_or(|before| *before == self.own) {
-            let is_of_loops = |key: &str| RULES.has(key, |rules| rules.effect == SettingEffect::Loops);
-            self.values = mixed(&self.values, &self.own, is_of_loops);
-            if let Ok(options) = self.checked_options(files).await {
-                return Ok(options);
-            }
-        }
-        outcome.context("this server's settings together with the cluster's (`coracle settings` shows both)")
+        outcome
     }
 
-    async fn checked_options(&self, files: &Path) -> anyhow::Result<ServerOptions> {
-        let options = self.options_with(&self.values, files)?;
+    async fn merge_with(&mut self, record: &SettingsRecord, files: &Path) -> anyhow::Result<ServerOptions> {
+        let plan = self.own.start(record, &RULES);
+        self.values = plan.wanted;
+        let mut outcome = self.checked_options(&self.values, files).await;
+        if let Some(fallback) = plan.fallback.filter(|_| outcome.is_err())
+            && let Ok(options) = self.checked_options(&fallback, files).await
+        {
+            self.values = fallback;
+            outcome = Ok(options);
+        }
+        let options = outcome.map_err(|error| self.with_remedy(error))?;
+
+        let Some(cautious) = plan.cautious.filter(|_| !self.flags.names_pipe()) else { return Ok(options) };
+        let Ok(without_edits) = self.checked_options(&cautious, files).await else {
+            // The attempt may have replaced copies of files.
+            return self.options_with(&self.values, files);
+        };
+        self.values = cautious;
+        self.proposed = Some(Box::new(options));
+        Ok(without_edits)
+    }
+
+    fn with_remedy(&self, error: anyhow::Error) -> anyhow::Error {
+        if self.values == self.own.files {
+            return error;
+        }
+
+        let subject = "this server's settings together with the cluster's";
+        let keys = self.own.keys_to_unset(&self.values, &format!("{error:#}"), &RULES).join(" ");
+        if keys.is_empty() || !self.has_joined {
+            return error.context(format!("{subject} (`coracle settings` shows both)"));
+        }
+        anyhow::anyhow!("{subject}: {error:#}. To do without them, run `coracle settings unset {keys}` and start again")
+    }
+
+    async fn checked_options(&self, values: &SettingValues, files: &Path) -> anyhow::Result<ServerOptions> {
+        let options = self.options_with(values, files)?;
         if self.flags.names_pipe() {
             // A pipe can be read once, and the start refuses a wrong policy by itself.
             check::values(&options)?;

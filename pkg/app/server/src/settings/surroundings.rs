@@ -1,5 +1,4 @@
-//! Further checks for `coracle settings set`. A start leaves them out: it must not depend on other machines, and must accept
-//! every file that it has accepted before.
+//! The checks of a change that need the store or other machines. A refusal by them never stops a start.
 
 use std::net::IpAddr;
 use std::time::Duration;

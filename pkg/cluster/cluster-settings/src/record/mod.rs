@@ -2,10 +2,13 @@
 //!
 //! Each key has a list of statements, the newest last. A command makes one, and so does a server that starts with a
 //! changed file. A server that starts without the key takes its statement back, and the one before it holds again.
+//! `unset` takes back all statements but those of the present servers.
 //!
 //! A server that joins or is upgraded has changed nothing, so its values must replace none. Where they would, its
 //! statement is private: it holds on that server alone, until the next change or until all servers agree.
 
+mod differences;
+mod local_items;
 #[cfg(test)]
 mod tests;
 
@@ -53,11 +56,14 @@ pub struct SettingsRecord {
     keys: BTreeMap<String, KeyHistory>,
     /// A command made the last change, and waits for the restarts.
     pub is_awaited: bool,
+    /// By server. A server of 0.4.0 drops them when it writes, and the others add theirs again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    local_items: BTreeMap<String, Vec<String>>,
 }
 
 /// The values in the flags and files of one server.
 #[derive(Clone, Copy)]
-pub struct ServerDeclaration<'a> {
+pub(crate) struct ServerDeclaration<'a> {
     pub server: &'a str,
     pub now: &'a SettingValues,
     /// Those of its last start; `None` if it has just joined, or was upgraded or restored.
@@ -98,12 +104,22 @@ impl SettingsRecord {
         self.keys.iter().filter_map(row).collect()
     }
 
-    pub fn change(&mut self, change: &SettingsChange) {
+    /// The cluster's value, unless a command has set it.
+    pub(crate) fn value_from_files(&self, key: &str) -> Option<&SettingValue> {
+        self.keys.get(key)?.latest("").filter(|latest| latest.source != StatementSource::Command)?.value.as_ref()
+    }
+
+    /// Applies a command in a cluster of these servers.
+    pub fn change(&mut self, change: &SettingsChange, members: &[String]) {
         for (key, value) in &change.values {
-            let statements = &mut self.keys.entry(key.clone()).or_default().0;
-            statements.retain(|statement| matches!(statement.source, StatementSource::Server(_)));
-            statements.push(Statement { source: StatementSource::Command, value: value.clone(), is_private: false });
+            let history = self.keys.entry(key.clone()).or_default();
+            history.0.retain(|statement| members.iter().any(|member| statement.is_by(member)));
+            if value.is_some() {
+                history.0.push(Statement { source: StatementSource::Command, value: value.clone(), is_private: false });
+            }
+            history.share_if_agreed(members);
         }
+        self.keys.retain(|_, history| !history.0.is_empty());
         self.is_awaited = true;
     }
 
@@ -118,41 +134,17 @@ impl SettingsRecord {
         }
     }
 
-    /// How a server with these `own` values differs from the cluster, as sentences without their subject.
-    pub fn differences(&self, server: &str, own: &SettingValues, book: &RuleBook) -> Vec<String> {
-        let shared = self.values(book);
-        let used = self.values_of(server, book);
-        let mut lines = Vec::new();
-        for (key, rules) in &book.rules {
-            let differs = |values: &SettingValues| !book.are_equal(key, values.get(key), shared.get(key));
-            let shown = |values: &SettingValues| book.describe(key, values.get(key));
-            let clusters = if rules.is_secret { "another value".to_owned() } else { shown(&shared) };
-            if differs(&used) {
-                let remedy = if rules.is_range || rules.adds_up {
-                    "correct its files"
-                } else {
-                    "`coracle settings set` or `unset` decides for all"
-                };
-                lines.push(format!("uses {} as {key}, and the cluster {clusters}; {remedy}", shown(&used)));
-            } else if own.contains_key(key) && !rules.adds_up && differs(own) {
-                lines
-                    .push(format!("has {} as {key} in its files, but uses {clusters} from a later change", shown(own)));
-            }
-        }
-        lines
-    }
-
     pub fn keys(&self) -> impl Iterator<Item = &String> {
         self.keys.keys()
     }
 
-    pub fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
         self.keys.retain(|key, _| keeps(key));
     }
 
     /// The record with a server's values. A second call changes nothing more. Keys of later versions stay as they are.
     #[must_use]
-    pub fn with(&self, declaration: ServerDeclaration<'_>, book: &RuleBook) -> Self {
+    pub(crate) fn with(&self, declaration: ServerDeclaration<'_>, book: &RuleBook) -> Self {
         let ServerDeclaration { server, now, before, members } = declaration;
         let bucket = OwnBucket::of(self, declaration, book);
         let mut keys = self.keys.clone();
@@ -179,11 +171,18 @@ impl SettingsRecord {
             if rules.is_of_bucket && bucket == OwnBucket::Edited {
                 history.share_if_agreed(&[server.to_owned()]);
             }
+            // Files that all agree outweigh a server that is gone.
+            let is_in_all_files = value.is_some_and(|value| members.iter().all(|member| history.states(member, value)));
+            if is_in_all_files && !members.is_empty() && !rules.is_range && !rules.adds_up {
+                history.0.retain(|statement| statement.source != StatementSource::FormerServer);
+            }
             history.share_if_agreed(members);
         }
 
         keys.retain(|_, history| !history.0.is_empty());
-        Self { is_awaited: self.is_awaited && keys == self.keys, keys }
+        let mut local_items = self.local_items.clone();
+        local_items.retain(|name, _| members.is_empty() || members.contains(name));
+        Self { is_awaited: self.is_awaited && keys == self.keys, keys, local_items }
     }
 }
 

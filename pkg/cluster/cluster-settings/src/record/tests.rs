@@ -14,7 +14,11 @@ fn book() -> RuleBook {
         ("folder", of_bucket),
         ("key", of_bucket),
     ];
-    RuleBook { rules: rules.map(|(key, rules)| (key.to_owned(), rules)).into(), defaults: parse("range=r0") }
+    RuleBook {
+        rules: rules.map(|(key, rules)| (key.to_owned(), rules)).into(),
+        defaults: parse("range=r0"),
+        reaching_others: &[],
+    }
 }
 
 fn parse(pairs: &str) -> SettingValues {
@@ -29,13 +33,16 @@ fn play(story: &str) -> String {
     let mut record = SettingsRecord::default();
     let mut files: BTreeMap<String, Option<SettingValues>> = BTreeMap::new();
     for step in story.split("; ") {
+        let present = Vec::from_iter(files.keys().cloned());
         match step.split_once(':').unwrap() {
             ("old", names) => files.extend(names.split_whitespace().map(|name| (name.to_owned(), None))),
             ("lose", name) => drop(files.remove(name.trim())),
-            ("unset", key) => record.change(&SettingsChange { values: [(key.trim().to_owned(), None)].into() }),
+            ("unset", key) => {
+                record.change(&SettingsChange { values: [(key.trim().to_owned(), None)].into() }, &present)
+            }
             ("set", pairs) => {
                 let values = parse(pairs).into_iter().map(|(key, value)| (key, Some(value))).collect();
-                record.change(&SettingsChange { values });
+                record.change(&SettingsChange { values }, &present);
             }
             (server, pairs) => {
                 let now = parse(pairs);
@@ -70,7 +77,9 @@ fn the_latest_change_wins() {
         ("a: backups=1; b:; b: backups=2; a: backups=1", "backups=2|backups=2"),
         ("a: backups=1; set: backups=2; a: backups=1", "backups=2"),
         ("a: backups=1; set: backups=2; a: backups=3", "backups=3"),
-        ("a: backups=1; unset: backups; a: backups=1", ""),
+        ("a: backups=1; set: backups=2; unset: backups", "backups=1"),
+        ("a: backups=1; b:; lose: a; unset: backups", ""),
+        ("a: backups=1; b:; b: backups=2; lose: b; a: backups=1", "backups=1"),
         ("a: backups=true; b:; b: backups=false", "backups=false|backups=false"),
     ]);
 }
@@ -130,6 +139,19 @@ fn names_add_up_and_ranges_only_grow() {
         ("a: range=r1; b:; a: range=r2", "range=r2|range=r1"),
         ("a:; b:; a: range=r0,r6", "range=r0,r6|range=r0,r6"),
     ]);
+}
+
+#[test]
+fn a_part_is_off_everywhere_only_when_each_server_says_so() {
+    let members = ["a", "b"].map(str::to_owned);
+    let mut record = SettingsRecord::default();
+    record.note_local_items("b", &[], &["ingress"]);
+    assert!(record == SettingsRecord::default());
+
+    record.note_local_items("a", &["dns", "ingress"].map(str::to_owned), &[]);
+    assert!(record.local_items_of_all(&members).is_empty());
+    record.note_local_items("b", &[], &["ingress"]);
+    assert_eq!(record.local_items_of_all(&members), ["ingress"]);
 }
 
 #[test]

@@ -20,7 +20,8 @@ const POOL: &str = "svccontroller.k3s.cattle.io/lbpool";
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// The servers put this annotation on a Node whose own address they cannot reach, and that connects from another one.
 pub const BEHIND_NAT: &str = "coracle.io/behind-nat";
-const FORWARDING_FAULTS: [&str; 3] = [
+const FORWARDING_FAULTS: [&str; 4] = [
+    node_faults::PODS_UNREACHABLE,
     node_faults::POD_NETWORK_UNREACHABLE,
     node_faults::POD_NETWORK_UNAVAILABLE,
     node_faults::SERVICE_PROXY_UNAVAILABLE,

@@ -31,7 +31,7 @@ use apimachinery::time::now_rfc3339;
 use client::{Handler, Informer, Informers, Store, WatchScope};
 use component_base::task::spawn_in;
 use component_helpers::namespaces::Namespace;
-use component_helpers::nodes::{CONTROL_PLANE, Node};
+use component_helpers::nodes::Node;
 use gateway_proxy::types::Service;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -129,7 +129,7 @@ impl GatewayApi {
             self.sources = None;
         } else if self.sources.is_none() {
             let namespaces = self.informers.get::<Namespace>(WatchScope::all());
-            let nodes = self.informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE));
+            let nodes = self.informers.get::<Node>(own_service::gateway_nodes());
             tokio::join!(namespaces.synced(), nodes.synced());
             let service = own_service::informer(&self.informers);
             let handlers = (

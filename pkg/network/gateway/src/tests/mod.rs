@@ -47,6 +47,7 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
         default_certificate: None,
         peers: Peers::default(),
         has_detour: false,
+        ports: tokio::sync::watch::Sender::default(),
         has_routes: tokio::sync::watch::Sender::default(),
     }
 }

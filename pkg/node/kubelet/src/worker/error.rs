@@ -60,6 +60,16 @@ pub enum SyncError {
 }
 
 impl SyncError {
+    /// Whether the node should try a pod of its own. Volumes often need a few attempts.
+    pub fn may_be_fault_of_node(&self, earlier_failures: u32) -> bool {
+        match self {
+            Self::Sandbox(SandboxError::Network(_)) => false,
+            Self::Directory { .. } | Self::Cgroups { .. } | Self::Sandbox(_) => true,
+            Self::Volumes(_) => earlier_failures >= 4,
+            _ => false,
+        }
+    }
+
     /// Tells the pod's owner in Warning Events, with upstream's reasons.
     pub fn record(&self, events: &KubeletEventRecorder, pod: &Pod) {
         let reason = match self {

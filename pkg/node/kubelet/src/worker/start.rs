@@ -112,7 +112,7 @@ impl ContainerStarter<'_> {
         if self.status.find(&container.name).is_some_and(|last| last.state == ContainerRunState::Exited) {
             self.kubelet.crash_backoff.next(&backoff_key(self.pod, container), Timestamp::now());
         }
-        if let Err(message) = self.run(&id).await {
+        if let Err(message) = self.kubelet.starts.observe(self.pod.uid(), self.run(&id)).await {
             self.event(container, Warning, "Failed", &format!("Error: {message}"));
             return Err(waiting(reason::RUN, message));
         }
@@ -275,6 +275,9 @@ impl ContainerStarter<'_> {
     async fn configure(&self, container: &Container, image: &v1::Image) -> Result<v1::ContainerConfig, NotStarted> {
         let made = self.configure_inner(container, image).await;
         made.map_err(|error| {
+            if matches!(error, ConfigError::HostsFile(_) | ConfigError::TerminationLog(_)) {
+                self.kubelet.starts.note_failure(self.pod.uid());
+            }
             let message = error.to_string();
             self.event(container, Warning, "Failed", &format!("Error: {message}"));
             waiting(reason::CREATE_CONFIG, message)
@@ -383,8 +386,8 @@ impl ContainerStarter<'_> {
     }
 
     async fn create(&self, container: &Container, config: v1::ContainerConfig) -> Result<String, NotStarted> {
-        let created = self.kubelet.runtime.create_container(self.sandbox_id, config, self.sandbox_config.clone()).await;
-        match created {
+        let creating = self.kubelet.runtime.create_container(self.sandbox_id, config, self.sandbox_config.clone());
+        match self.kubelet.starts.observe(self.pod.uid(), creating).await {
             Ok(id) => {
                 self.event(container, Normal, "Created", &format!("Created container: {}", container.name));
                 Ok(id)

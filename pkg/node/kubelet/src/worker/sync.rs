@@ -271,7 +271,8 @@ impl PodWorker {
         std::fs::create_dir_all(&path).map_err(|source| SandboxError::LogDirectory { path, source })?;
         let handler = self.kubelet.runtime_handler(pod).await?;
         self.kubelet.images.ensure_sandbox_image().await?;
-        Ok(self.kubelet.runtime.run_pod_sandbox(config.clone(), &handler).await?)
+        let starting = self.kubelet.runtime.run_pod_sandbox(config.clone(), &handler);
+        Ok(self.kubelet.starts.observe(pod.uid(), starting).await?)
     }
 
     /// Starts containers one after the other; a failure does not stop the rest.

@@ -30,8 +30,8 @@ use super::proto::peer_client::PeerClient;
 use super::questions::PeerQuestions;
 use super::watchdog::{PING_INTERVAL, ReadTimeoutStream};
 use super::{
-    CLUSTER, CONNECTION_WINDOW, FROM, LISTED, MESSAGE_BYTES_MAX, PEER_SERVER_NAME, REMOVED, REPLACED, STREAM_WINDOW,
-    TO, proto, wire,
+    CLUSTER, CONNECTION_WINDOW, COPY, FROM, LISTED, MESSAGE_BYTES_MAX, PEER_SERVER_NAME, REMOVED, REPLACED,
+    STREAM_WINDOW, TO, proto, wire,
 };
 use crate::batch::ProposalBatches;
 use crate::identity::MemberIdentity;
@@ -139,6 +139,23 @@ impl PeerLinks {
 
         let reply = timeout(self.timeouts.limits.election_timeout_max, client.locate(request)).await?;
         reply.map(Response::into_inner).map_err(|status| failed(&status.message()))
+    }
+
+    /// Whether a process with the identity `id` answers at `address`, and calls that its own.
+    pub(crate) async fn finds_at(self: &Arc<Self>, id: u64, address: &str, own: &str) -> bool {
+        self.locate(address, own).await.is_ok_and(|reply| reply.member == id && reply.address == address)
+    }
+
+    /// Tells the member at `original` that a refused copy of it runs at `own`.
+    pub(crate) async fn report_copy(self: &Arc<Self>, original: &str, own: &str) -> io::Result<()> {
+        let link = self.new_link(0, original, original);
+        // Any other address in the message would start a search.
+        let mut request = link.request(proto::LocateRequest { address: original.to_owned() });
+        request.metadata_mut().insert(COPY, MetadataValue::try_from(own).map_err(io::Error::other)?);
+        let mut client = link.bulk_client().await?;
+
+        let reply = timeout(self.timeouts.limits.election_timeout_max, client.locate(request)).await?;
+        reply.map(drop).map_err(|status| failed(&status.message()))
     }
 
     fn new_link(self: &Arc<Self>, id: u64, listed: &str, address: &str) -> Arc<PeerLink> {

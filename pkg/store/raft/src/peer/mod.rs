@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 
+use crate::copies::CopyFindings;
 pub(crate) use client::Peers;
 #[cfg(test)]
 pub(crate) use links::PeerStream;
@@ -55,6 +56,8 @@ pub struct PeerConfig {
     pub server: Arc<rustls::ServerConfig>,
     /// Contains this member's certificate, with the peers' CA as its root.
     pub client: Arc<rustls::ClientConfig>,
+    /// Is told of another machine with this member's identity.
+    pub copies: Arc<CopyFindings>,
 }
 
 impl fmt::Debug for PeerConfig {
@@ -106,6 +109,8 @@ pub(crate) const FROM: &str = "x-coracle-member";
 pub(crate) const TO: &str = "x-coracle-to";
 /// Request metadata: log position of the newest membership that includes the sender.
 pub(crate) const LISTED: &str = "x-coracle-listed";
+/// Request metadata: the sender is a refused copy of the recipient, and has this address.
+pub(crate) const COPY: &str = "x-coracle-copy";
 /// Response metadata for a removed member: log position of the committed membership without it.
 pub(crate) const REMOVED: &str = "x-coracle-removed";
 /// Response metadata for a member of a cluster that was reset or restored without it.

@@ -19,7 +19,7 @@ use crate::errors::ProposeError;
 use crate::members::MembershipChange;
 use crate::peer::proto::peer_server::Peer;
 use crate::peer::snapshot::{IncomingSnapshot, KEEP};
-use crate::peer::{CLUSTER, FROM, LISTED, Member, REMOVED, REPLACED, TO, proto, wire};
+use crate::peer::{CLUSTER, COPY, FROM, LISTED, Member, REMOVED, REPLACED, TO, proto, wire};
 use crate::types::LogId;
 use crate::types::PeerNode;
 
@@ -380,6 +380,11 @@ impl Peer for PeerService {
         }
 
         let from = number(&request, FROM)?;
+        if let Some(copy) = request.metadata().get(COPY).and_then(|value| value.to_str().ok())
+            && from == self.core.identity.id()
+        {
+            self.core.copies.note_copy(copy);
+        }
         Ok(Response::new(self.core.answer_search(from, request.into_inner().address)))
     }
 

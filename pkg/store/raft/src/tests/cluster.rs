@@ -52,6 +52,7 @@ impl Certificates {
             name: name.to_owned(),
             server: Arc::new(server),
             client: Arc::new(client),
+            copies: Arc::default(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Members that return at other addresses.
 
-use super::cluster::{Cluster, eventually};
+use super::cluster::{Cluster, SOON, eventually};
 
 /// An address of loopback that no other test uses, so that its ports stay free.
 fn host(number: u64) -> String {
@@ -87,4 +87,34 @@ async fn a_member_of_another_cluster_is_not_found() {
     assert!(refusal.to_string().contains("another cluster"), "{refusal}");
     ours.stop().await;
     other.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_any_member_gives_way_and_is_named() {
+    let cluster = Cluster::of(3).await;
+    cluster.write(1, "/before").await;
+    cluster.settle().await;
+
+    for id in [cluster.follower().await, cluster.leader().await] {
+        let mut beside = Cluster::sharing(&cluster);
+        beside.disks.insert(id, cluster.disks[&id].after_kill());
+        let copy = beside.start(id).await;
+        let original = tokio::time::timeout(SOON, copy.core().copies.original()).await.unwrap();
+        assert_eq!(original, cluster.addresses[&id]);
+
+        let address = beside.addresses[&id].clone();
+        // A leader may always move to loopback, where all members of this test are.
+        if id != cluster.leader().await {
+            let refusal = cluster.nodes[&1].add_member(id, "renamed", &address).await.unwrap_err();
+            assert!(refusal.to_string().contains("is a copy"), "{refusal}");
+        }
+
+        copy.core().links.as_ref().unwrap().report_copy(&original, &address).await.unwrap();
+        assert_eq!(cluster.nodes[&id].core().copies.copy(), Some(address));
+        for node in cluster.nodes.values() {
+            assert!(!node.is_removed() && node.core().address_in_use(id).as_ref() == Some(&original));
+        }
+        beside.stop().await;
+    }
+    assert_reunited(cluster).await;
 }

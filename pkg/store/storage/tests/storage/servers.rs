@@ -75,6 +75,7 @@ impl Servers {
             let mut config = Config::new(directory.path().join("db"));
             config.join = number > 0;
             config.peers = Some(PeerConfig {
+                copies: Arc::default(),
                 listener: Arc::new(listener),
                 advertise: door.address.clone(),
                 name: name.clone(),

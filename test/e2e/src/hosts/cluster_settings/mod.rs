@@ -1,5 +1,6 @@
 //! The settings of a cluster: changes by command and by file, and other leaders.
 
+pub mod repairs;
 pub mod walk;
 
 use anyhow::ensure;

@@ -1,12 +1,12 @@
 //! Machines that half work. Either clients notice nothing, or `coracle status` names the machine and the cause.
 
 mod resolver;
+pub mod results;
 mod table;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use serde_json::Value;
 use testkit::Wait;
 
 use self::resolver::OutsideResolver;
@@ -18,7 +18,7 @@ use super::spares::without_alarm;
 use super::together::{hosts, step};
 use super::{GATEWAY, Host, traffic};
 use crate::busy::BusyProcess;
-use crate::host::{self, binary};
+use crate::host;
 use crate::kubectl::{Kubectl, eventually};
 
 /// Runs only the rows whose titles have one of these texts, which `|` separates.
@@ -138,13 +138,7 @@ fn throughout(time: Duration, check: impl Fn() -> anyhow::Result<()>) -> anyhow:
 
 /// The messages of `coracle status`.
 fn problems(server: &Host) -> anyhow::Result<Vec<String>> {
-    let output = server.command(&binary()).args(["status", "--strict", "-o", "json"]).output()?;
-    let status: Value =
-        serde_json::from_slice(&output.stdout).with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
-    let problems = status["allProblems"].as_array().context("the status has no list")?;
-    ensure!(output.status.success() == problems.is_empty(), "{} for {problems:?}", output.status);
-    ensure!(problems.iter().all(|problem| problem["remedy"] != ""), "a remedy is missing: {problems:?}");
-    Ok(problems.iter().map(|problem| problem["message"].to_string()).collect())
+    Ok(super::remedies::verdicts(server)?.into_iter().map(|verdict| verdict.message).collect())
 }
 
 /// Returns all problems, if one has the machine's name and the cause.

@@ -87,7 +87,7 @@ fn claims(names: &[&str], class: &str) -> String {
 }
 
 /// A class with standby copies and further parameters.
-fn standby_class(more: &str) -> String {
+pub(super) fn standby_class(more: &str) -> String {
     application::class("often", &format!("parameters: {{standbyInterval: 10s{more}}}"))
 }
 

@@ -2,4 +2,4 @@
 
 pub mod behind_nat;
 pub mod change;
-mod tools;
+pub mod tools;

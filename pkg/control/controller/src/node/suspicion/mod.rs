@@ -8,21 +8,19 @@ mod pod_network;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use apimachinery::tree::json;
-use client::{Api, Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
 use failover::node_faults::POD_NETWORK_UNREACHABLE;
 use failover::suspicion::{NodeVerdict, is_server, report, reported_by};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Patch, PatchParams};
+use node_conditions::{CheckResult, ConditionUpdate};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::plan::{SuspicionHistory, SuspicionTaint};
 use self::pod_network::PodNetworkVerdict;
 use super::lifecycle::{LEASES, is_renewal, write_taints};
-use super::plan::condition;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 pub const NAME: &str = "node-suspicion-controller";
@@ -110,28 +108,19 @@ impl NodeSuspicionController {
 
     /// The condition exists only while it is true: the servers report silence, and nothing else.
     async fn write_condition(&self, node: &Node, is_wanted: bool) -> Result<(), Error> {
-        let current = condition(node, POD_NETWORK_UNREACHABLE);
         let message = is_wanted.then(|| pod_network::message(node, &self.nodes.list()));
-        if current.and_then(|current| current.message.as_ref()) == message.as_ref() {
-            return Ok(());
-        }
-
-        let since = current.and_then(|it| it.last_transition_time.as_ref()).map_or(self.context.now(), |time| time.0);
-        let change = match &message {
-            Some(message) => json!({
-                "type": POD_NETWORK_UNREACHABLE, "status": "True", "reason": "NoAnswer", "message": message,
-                "lastTransitionTime": apimachinery::time::format(since),
-            }),
-            None => json!({ "type": POD_NETWORK_UNREACHABLE, "$patch": "delete" }),
+        let update = ConditionUpdate {
+            node,
+            kind: POD_NETWORK_UNREACHABLE,
+            result: message.clone().map(CheckResult::Failed),
+            now: self.context.now(),
+            needs_same_version: true,
         };
-        let patch =
-            json!({ "metadata": { "resourceVersion": node.resource_version() }, "status": { "conditions": [change] } });
-        let nodes: Api<Node> = Api::all(self.context.client.clone());
-        nodes.patch_status(node.name(), &PatchParams::default(), &Patch::Strategic(&patch)).unread().await?;
 
-        if let Some(message) = message {
+        if update.write(&self.context.client, &self.context.recorder).await?
+            && let Some(message) = message
+        {
             tracing::warn!(node = node.name(), "{message}");
-            self.event(node, EventType::Warning, POD_NETWORK_UNREACHABLE, &message);
         }
         Ok(())
     }

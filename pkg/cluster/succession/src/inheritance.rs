@@ -1,26 +1,23 @@
 //! The labels and taints that a node passes on to the one that replaces it.
 
-use anyhow::ensure;
 use apimachinery::tree::json;
 use client::{Api, Cached as _, Client};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
 use serde_json::Value;
 
-use crate::volume::cluster::explain;
-
 /// Kubernetes and Coracle describe the machine and its state with the keys of these domains.
 const SYSTEM_DOMAINS: [&str; 4] = ["kubernetes.io", "k8s.io", "coracle.io", "coracle.dev"];
 const SERVER_ROLES: [&str; 3] = ["control-plane", "master", "etcd"];
 
-pub async fn hand_over(client: &Client, old: &Node, new: &str) -> anyhow::Result<()> {
+pub async fn hand_over(client: &Client, old: &Node, new: &str) -> kube::Result<()> {
     let nodes = Api::<Node>::all(client.clone());
     // The new node writes its status at any time.
     for attempts_left in (0..5).rev() {
-        let patch = Patch::Merge(inheritance(old, &nodes.get(new).await.map_err(explain)?));
+        let patch = Patch::Merge(inheritance(old, &nodes.get(new).await?));
         match nodes.patch(new, &PatchParams::default(), &patch).unread().await {
-            Err(kube::Error::Api(status)) if status.code == 409 => ensure!(attempts_left > 0, status.message),
-            patched => return patched.map_err(explain),
+            Err(kube::Error::Api(status)) if status.code == 409 && attempts_left > 0 => {}
+            patched => return patched,
         }
     }
     Ok(())

@@ -1,0 +1,108 @@
+//! Gives a start the URL of its cluster if that comes from a command, from a recovery or from the virtual address.
+
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+
+use anyhow::{Context as _, bail};
+use component_base::Shutdown;
+use component_base::task::spawn;
+use config::ServerOptions;
+use join::ClusterClient;
+use join::redirection::JoinRedirection;
+use membership::ServerDirectory;
+use virtual_ip::{ClusterSearch, SearchOutcome, SearchRole};
+
+use crate::{local_node, virtual_addresses};
+
+const PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+
+/// Gives this start the URL and the token of `coracle machine rejoin`.
+pub fn follow_rejoin(options: &mut ServerOptions) -> Result<Option<JoinRedirection>, join::Error> {
+    let found = JoinRedirection::find(&options.common.data_dir, options.member.server.as_deref())?;
+    let Some(redirection) = found else { return Ok(None) };
+
+    options.member.server = Some(redirection.server.clone());
+    options.member.token.prefer(redirection.token.as_deref());
+    Ok(Some(redirection))
+}
+
+/// After a notice of `coracle recover`, makes this start one with `--server`, `--token` and `--resync`. An interrupted join
+/// goes on with its data.
+pub async fn follow_successor(options: &mut ServerOptions) -> Result<(), succession::Error> {
+    let Some(notice) = succession::restored::awaited(&options.common.data_dir).await? else { return Ok(()) };
+
+    options.member.server = Some(notice.url);
+    options.member.token.prefer(Some(&notice.token));
+    options.reset.resync = ServerDirectory::of(&options.common.data_dir).has_joined();
+    Ok(())
+}
+
+/// Lets a server without data join the cluster at its `--vip`. If it founds that cluster instead, it keeps others from doing
+/// so until its `heartbeats` begin.
+pub async fn find_at_vip(options: &mut ServerOptions, heartbeats: &Shutdown) -> anyhow::Result<()> {
+    let Some(vip) = options.virtual_addresses.vip else { return Ok(()) };
+    let Some(role) = role(options, vip).await? else { return Ok(()) };
+    let url = format!("https://{}", SocketAddr::new(vip, options.api.https_listen_port));
+    options.member.server = None;
+
+    let opened = ClusterSearch::open(vip, options.virtual_addresses.vip_interface.as_deref(), role).await;
+    if opened.is_err() {
+        // This names a wrong flag more exactly.
+        virtual_addresses::check(options, &local_node::describe(options)?.ips).await?;
+    }
+    let mut search = opened.with_context(|| format!("--vip {vip}"))?;
+    tracing::info!(%vip, "looking for the cluster at the virtual address");
+
+    let taken = format!(
+        "--vip {vip}: another cluster answers at this address. To join it, give its server token as --token; to found a \
+         cluster beside it, give another --vip"
+    );
+    while search.outcome().await? == SearchOutcome::ClusterExists {
+        let Some(token) = options.member.token.read()? else { bail!(taken) };
+        if ClusterClient::is_open_to_server(&url, &token).await.with_context(|| taken.clone())? {
+            tracing::info!(url, "joining the cluster at the virtual address");
+            options.member.server = Some(url);
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+
+    tracing::info!(%vip, "no cluster has the virtual address; founding one");
+    spawn(search.keep_claim(heartbeats.clone()));
+    Ok(())
+}
+
+/// `None` if the data or `--server` names the cluster.
+async fn role(options: &ServerOptions, vip: IpAddr) -> anyhow::Result<Option<SearchRole>> {
+    let data_dir = &options.common.data_dir;
+    let directory = ServerDirectory::of(data_dir);
+    backup::mounted::resume(data_dir)?;
+    if directory.has_joined() || backup::restore::half_done(data_dir).is_some() || options.disable_apiserver {
+        return Ok(None);
+    }
+    if options.member.server.as_deref().is_some_and(|url| !is_own(url, options.api.https_listen_port, vip)) {
+        return Ok(None);
+    }
+
+    if !options.reset.resync {
+        directory.complete_join_of_voter().await?;
+    }
+    let must_join = directory.is_joining() || options.member.non_voting;
+    Ok(match (options.member.token.read()?, must_join) {
+        _ if directory.has_joined() => None,
+        (None, true) => None,
+        (None, false) => Some(SearchRole::Founder),
+        (Some(_), true) => Some(SearchRole::Joiner),
+        (Some(_), false) => Some(SearchRole::Either),
+    })
+}
+
+/// Whether the URL names this very server, as in a file that all servers share.
+fn is_own(url: &str, port: u16, vip: IpAddr) -> bool {
+    let found = client::balanced::server_address(url).ok().and_then(|address| address.to_socket_addrs().ok());
+    // With `ip_nonlocal_bind`, only the second step fails for another machine's address. It sends nothing.
+    let is_local = |address: SocketAddr| {
+        let socket = UdpSocket::bind((address.ip(), 0));
+        socket.is_ok_and(|socket| socket.connect(address).is_ok())
+    };
+    found.into_iter().flatten().any(|address| address.port() == port && address.ip() != vip && is_local(address))
+}
