@@ -80,7 +80,8 @@ pub async fn check(client: &Client, servers_agree: bool) -> kube::Result<NodeFin
 pub fn open_port_remedy(port: &str, machine: &str) -> String {
     format!(
         "Open {port} between these machines in both directions, also in a cloud's firewall. \
-         `nft list ruleset` on {machine} shows the rules there."
+         If it is open, look for a wrong route or ARP entry at either end. \
+         `nft list ruleset && ip route && ip neigh` on {machine} shows all three."
     )
 }
 
