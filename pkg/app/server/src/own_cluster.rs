@@ -52,13 +52,12 @@ pub async fn find_at_vip(options: &mut ServerOptions, heartbeats: &Shutdown) -> 
     let mut search = opened.with_context(|| format!("--vip {vip}"))?;
     tracing::info!(%vip, "looking for the cluster at the virtual address");
 
-    let taken = format!(
-        "--vip {vip}: another cluster answers at this address. To join it, give its server token as --token; to found a \
-         cluster beside it, give another --vip"
-    );
+    let taken = "another cluster answers at this address. To join it, give its server token as --token; to found a \
+                 cluster beside it, give another --vip";
+    let refused = || format!("--vip {vip}: the token may be wrong, or {taken}");
     while search.outcome().await? == SearchOutcome::ClusterExists {
-        let Some(token) = options.member.token.read()? else { bail!(taken) };
-        if ClusterClient::is_open_to_server(&url, &token).await.with_context(|| taken.clone())? {
+        let Some(token) = options.member.token.read()? else { bail!("--vip {vip}: {taken}") };
+        if ClusterClient::is_open_to_server(&url, &token).await.with_context(refused)? {
             tracing::info!(url, "joining the cluster at the virtual address");
             options.member.server = Some(url);
             return Ok(());

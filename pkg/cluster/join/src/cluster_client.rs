@@ -59,11 +59,11 @@ impl ClusterClient {
                         TokenProblem::NotThisServer { url: url.to_owned(), expected: expected.clone(), found };
                     return Err(Error::Token(problem));
                 }
-                Some(_) => {}
-                None => tracing::warn!(
+                None if client::should_log(("unverified CA", &found)) => tracing::warn!(
                     ca_sha256 = found,
                     "the token has no CA hash, so the server's identity is not verified; use a full token (K10…)"
                 ),
+                _ => {}
             }
             Ok(Self { servers, roots: roots_of(&ca_pem)?, ca_pem, url: url.to_owned(), token: Some(token) })
         })
@@ -210,8 +210,13 @@ impl ClusterClient {
                     problem: problem @ (ServerProblem::Unreachable(_) | ServerProblem::Refusal(_)),
                     ..
                 }) => {
-                    if client::should_log("cluster to join") {
-                        tracing::info!(url, %problem, "waiting until the cluster can take this server");
+                    if client::should_log(("cluster to join", std::mem::discriminant(&problem))) {
+                        tracing::warn!(
+                            url,
+                            %problem,
+                            "waiting until the cluster has a quorum and can take this server; if this lasts, \
+                             `coracle status` on a running server names the remedy"
+                        );
                     }
                     Ok(false)
                 }
