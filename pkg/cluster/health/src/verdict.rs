@@ -53,6 +53,7 @@ const SYMPTOMS: &[&str] = &[
     "SettingsDiffer",
     "ServerUnreachable",
     "NotChecked",
+    "UnwantedVote",
 ];
 /// A node reports these about the way to others, so the fault can be at either end.
 const ABOUT_PEERS: [&str; 2] = [faults::PEERS_UNREACHABLE, faults::DNS_STAND_INS_UNREACHABLE];

@@ -3,6 +3,7 @@
 mod findings;
 mod ingresses;
 pub mod metrics;
+mod votes;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -84,6 +85,9 @@ impl ServerProblems {
             ));
         }
         problems.extend(crate::rivals::problems(&self.context));
+        if self.context.options.member.non_voting {
+            problems.extend(votes::unwanted(name, self.storage.node_id(), &self.storage.voter_ids()));
+        }
         for file in self.context.failed_manifests.borrow().iter() {
             let message = format!("server {name}: it cannot apply the manifest {file}");
             let remedy = "Correct the file. `coracle kubectl get events -n kube-system` shows the error.";
