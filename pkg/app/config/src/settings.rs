@@ -102,6 +102,9 @@ pub fn to_values(pairs: &[String], file: Option<&PathBuf>) -> anyhow::Result<Set
 pub fn to_unset(keys: &[String]) -> anyhow::Result<SettingsChange> {
     let mut change = SettingsChange { values: Default::default() };
     for key in keys {
+        if let Some((key, _)) = key.split_once('=') {
+            bail!("unset takes only keys, without values; `coracle settings unset {key}` takes back the whole key");
+        }
         if let Some(problem) = config_keys::unknown(&Cli::command(), key) {
             bail!(problem);
         }
@@ -154,6 +157,12 @@ fn flags_of(settings: &Settings) -> anyhow::Result<GivenFlags> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unset_takes_no_value() {
+        let refusal = to_unset(&["disable=spare-pods".to_owned()]).err().unwrap().to_string();
+        assert!(refusal.contains("only keys") && refusal.contains("unset disable`"), "{refusal}");
+    }
 
     #[test]
     fn keys_that_k3s_has_too_can_be_unset() {

@@ -18,7 +18,7 @@ pub enum SettingsError {
 pub enum Refusal {
     #[error("this server has no cluster-wide setting {0:?}")]
     UnknownKey(String),
-    #[error("{key} {used} is in use; it can only get a range of the other address family, after a comma")]
+    #[error("{key} {used} is in use; {}", possible_change(.used))]
     Range { key: String, used: String },
     #[error("{0} is a secret, and this cluster does not encrypt Secrets; run `coracle secrets-encrypt enable` first")]
     Unencrypted(String),
@@ -28,8 +28,28 @@ pub enum Refusal {
     EarlierVersion(String),
 }
 
+fn possible_change(ranges: &str) -> &'static str {
+    if ranges.contains(',') {
+        "it has both address families, and cannot change"
+    } else {
+        "it can only get a range of the other address family, after a comma"
+    }
+}
+
 impl SettingsError {
     pub(crate) fn file<E: std::error::Error + Send + Sync + 'static>(path: &Path) -> impl Fn(E) -> Self {
         move |cause| Self::File { path: path.to_owned(), cause: Box::new(cause) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_range_is_offered_another_family() {
+        let text = |used: &str| Refusal::Range { key: "service-cidr".to_owned(), used: used.to_owned() }.to_string();
+        assert!(text("10.43.0.0/16").contains("the other address family"));
+        assert!(text("10.43.0.0/16,fd43::/112").ends_with("cannot change"));
     }
 }
