@@ -34,7 +34,7 @@ const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(30);
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// Keeps the description of a backup small.
 const NEIGHBOURS_MAX: usize = 256;
-const TURNED_OFF: &str = "backups of volumes are turned off; give every server --volume-backups";
+const TURNED_OFF: &str = "backups of volumes are turned off; run `coracle settings set volume-backups=true`";
 
 pub(super) struct BackupQueue {
     /// By volume.
