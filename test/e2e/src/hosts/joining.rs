@@ -117,7 +117,8 @@ fn state(server: &Host, k: &Kubectl) -> anyhow::Result<BTreeSet<String>> {
     let kinds = "secrets,configmaps,serviceaccounts,endpointslices,certificatesigningrequests,clusterrolebindings";
     let objects = k.run(&format!("get {kinds} -A --no-headers -o {columns}"))?;
     let status = eventually(|| server.coracle("status"))?;
-    let members: String = status.lines().flat_map(|line| line.split_whitespace().take(3)).collect();
+    let rows = status.lines().filter(|line| line.contains(":2380"));
+    let members: String = rows.flat_map(|line| line.split_whitespace().take(3)).collect();
     let nodes = k.run("get nodes -o name")?;
     Ok(nodes.lines().chain(objects.lines()).map(str::to_owned).chain([members]).collect())
 }
