@@ -170,7 +170,9 @@ fn begins_an_epoch(new: &Object, old: &Object) -> bool {
     };
     let epoch = |volume| annotation(volume, "coracle.io/epoch").map_or(Some(0), |text| text.parse::<u64>().ok());
     let next = epoch(old).and_then(|epoch| epoch.checked_add(1));
-    annotation(old, "pv.kubernetes.io/provisioned-by").as_deref() == Some("rancher.io/local-path")
+    let is_packaged = annotation(old, "pv.kubernetes.io/provisioned-by").as_deref() == Some("rancher.io/local-path");
+    // A restore can also take a hand-written volume with backups to another node.
+    (is_packaged || annotation(old, "coracle.io/data-node").is_some())
         && new.field("spec").has("nodeAffinity")
         && next.is_some_and(|next| epoch(new) == Some(next))
 }
