@@ -203,7 +203,7 @@ impl DaemonSetController {
         let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let count = nodes.len().min(BURST);
         let nodes = parking_lot::Mutex::new(nodes.into_iter());
-        crate::replicaset::slow_start(count, || async {
+        crate::replicaset::slow_start(count, Some(pod_template), || async {
             let Some(node) = nodes.lock().next() else { return Ok(()) };
             let mut pod = template::pod(pod_template, &key.namespace, template::controller_ref(set));
             place::pin(pod.spec.get_or_insert_default(), &node);

@@ -182,7 +182,7 @@ impl JobController {
         each(plan.stop.iter().take(BURST).map(|pod| self.delete(key, job, pod)).collect()).await?;
         let next = Mutex::new(plan.create.clone().into_iter());
         let created = std::sync::atomic::AtomicI32::new(0);
-        let outcome = slow_start(plan.create.len(), || {
+        let outcome = slow_start(plan.create.len(), job.spec.as_ref().map(|spec| &spec.template), || {
             let new = next.lock().next();
             let created = &created;
             async move {

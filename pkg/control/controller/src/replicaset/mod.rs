@@ -183,7 +183,7 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         due: &RefusedPodPlan,
     ) -> Result<(), Error> {
         let lacks = plan::lacks(&**set, &plan.replicas);
-        let created = slow_start(due.missing.min(BURST), || self.create(key, set, None)).await;
+        let created = slow_start(due.missing.min(BURST), set.template(), || self.create(key, set, None)).await;
         let surplus = usize::try_from(-lacks).unwrap_or(0).min(BURST);
         let mut doomed: Vec<_> = plan.obsolete.iter().chain(&due.doomed).take(BURST - surplus).cloned().collect();
         if surplus > 0 {
@@ -201,7 +201,7 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         }
         let next = AtomicUsize::new(0);
         let create = || self.create(key, set, Some(&originals[next.fetch_add(1, Ordering::Relaxed)]));
-        slow_start(originals.len().min(BURST), create).await
+        slow_start(originals.len().min(BURST), set.template(), create).await
     }
 
     /// Creates a replica, or a spare for `original`.

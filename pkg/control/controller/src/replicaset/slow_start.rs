@@ -2,12 +2,20 @@
 
 use std::future::Future;
 
+use k8s_openapi::api::core::v1::PodTemplateSpec;
+
+/// The JSON of all pods of a batch. A request for a pod with thousands of tiny entries takes 200 times its size in memory.
+const BATCH_BYTES: usize = 128 << 10;
+
 /// Runs `call` `count` times in parallel batches of 1, 2, 4, …, and stops after the first batch with a failure.
-pub(crate) async fn slow_start<F, Fut, E>(count: usize, call: F) -> Result<(), E>
+pub(crate) async fn slow_start<F, Fut, E>(count: usize, template: Option<&PodTemplateSpec>, call: F) -> Result<(), E>
 where
     F: Fn() -> Fut,
     Fut: Future<Output = Result<(), E>>,
 {
+    let json = template.filter(|_| count > 2).and_then(|template| serde_json::to_vec(template).ok());
+    let batch_max = json.map_or(count, |json| (BATCH_BYTES / json.len()).max(1));
+
     let mut left = count;
     let mut batch = 1;
     while left > 0 {
@@ -15,7 +23,7 @@ where
         let outcomes = futures::future::join_all((0..size).map(|_| call())).await;
         outcomes.into_iter().collect::<Result<(), E>>()?;
         left -= size;
-        batch *= 2;
+        batch = batch_max.min(batch * 2);
     }
     Ok(())
 }
@@ -29,7 +37,7 @@ mod tests {
     #[tokio::test]
     async fn a_refusal_ends_it_after_the_batch() {
         let calls = Cell::new(0);
-        let outcome: Result<(), &str> = slow_start(100, || {
+        let outcome: Result<(), &str> = slow_start(100, None, || {
             calls.set(calls.get() + 1);
             let call = calls.get();
             async move { if call >= 5 { Err("no") } else { Ok(()) } }
@@ -37,11 +45,21 @@ mod tests {
         .await;
         assert_eq!((outcome, calls.get()), (Err("no"), 7));
         let calls = Cell::new(0);
-        let outcome: Result<(), &str> = slow_start(100, || {
+        let outcome: Result<(), &str> = slow_start(100, None, || {
             calls.set(calls.get() + 1);
             async { Ok(()) }
         })
         .await;
         assert_eq!((outcome, calls.get()), (Ok(()), 100));
+    }
+
+    #[tokio::test]
+    async fn huge_pods_are_created_one_at_a_time() {
+        let mut template = PodTemplateSpec::default();
+        template.spec.get_or_insert_default().hostname = Some("x".repeat(BATCH_BYTES));
+
+        let calls = Cell::new(0);
+        let call = || std::future::ready(if calls.replace(calls.get() + 1) == 4 { Err("no") } else { Ok(()) });
+        assert_eq!((slow_start(100, Some(&template), call).await, calls.get()), (Err("no"), 5));
     }
 }
