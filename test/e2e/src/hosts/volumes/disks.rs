@@ -105,7 +105,11 @@ fn full_disk(hosts: &mut [Host]) -> anyhow::Result<()> {
 
     k.run("delete namespace full")?;
     until_no_volume()?;
-    hosts[1].run(&format!("umount --lazy {STORAGE}")).map(drop)
+    hosts[1].run(&format!("umount --lazy {STORAGE}"))?;
+
+    // New pods avoid the node until its next look at the disk.
+    let faults = r#"get node agent-1 -o 'jsonpath={.spec.taints}{.status.conditions[?(@.status=="True")].type}'"#;
+    k.until(faults, |found| !found.contains("NoSchedule") && !found.contains("DiskUnwritable")).map(drop)
 }
 
 fn spare(hosts: &mut [Host]) -> anyhow::Result<()> {
