@@ -1,4 +1,4 @@
-//! A pretend S3 server with one bucket in memory, for tests that damage objects or take the bucket away.
+//! A pretend S3 server with one bucket in memory, for tests that damage objects, or make the bucket slow, busy or absent.
 //!
 //! It checks no signature and has no multipart uploads; `hack/test --fleet` uses a real server. Start reading at
 //! [`Server`].
@@ -10,6 +10,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::server::conn::http1;
@@ -32,6 +33,31 @@ impl Object {
     pub fn new(bytes: impl Into<Bytes>) -> Self {
         Self { bytes: bytes.into(), modified: Timestamp::now() }
     }
+
+    pub fn etag(&self) -> String {
+        format!("\"{:x}\"", md5::compute(&self.bytes))
+    }
+}
+
+/// A time in which requests for some keys are refused. It begins with the first such request.
+pub struct Busy {
+    pub status: http::StatusCode,
+    pub code: &'static str,
+    prefix: String,
+    length: Duration,
+    began: Option<Instant>,
+}
+
+impl Busy {
+    /// Answers with 503 and `SlowDown`. An empty prefix takes listings too.
+    pub fn new(prefix: &str, length: Duration) -> Self {
+        let status = http::StatusCode::SERVICE_UNAVAILABLE;
+        Self { status, code: "SlowDown", prefix: prefix.to_owned(), length, began: None }
+    }
+
+    fn refuses(&mut self, key: &str) -> bool {
+        key.starts_with(&self.prefix) && self.began.get_or_insert_with(Instant::now).elapsed() < self.length
+    }
 }
 
 /// The contents and the faults of the bucket. A test changes them directly.
@@ -41,6 +67,9 @@ pub struct State {
     pub objects: BTreeMap<String, Object>,
     /// The server closes each connection without an answer.
     pub is_down: bool,
+    pub busy: Option<Busy>,
+    /// Each request waits this long.
+    pub delay: Duration,
     /// Keys that are listed but cannot be read, like those in cold storage.
     pub unreadable: BTreeSet<String>,
     /// Uploads need a checksum, as under Object Lock.
@@ -62,7 +91,7 @@ pub struct Server {
 impl Server {
     /// Listens on a free port of this address.
     pub fn start(ip: IpAddr) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = std::net::TcpListener::bind((ip, 0))?;
         listener.set_nonblocking(true)?;
         let (stop, stopped) = oneshot::channel();
@@ -99,6 +128,10 @@ impl Server {
             }
         }
         Ok(())
+    }
+
+    pub fn url(&self) -> String {
+        format!("http://{}/{NAME}", self.address)
     }
 
     /// The lines of `config.yaml` for a folder of this bucket.

@@ -1,6 +1,7 @@
 //! S3's requests to list, read, write and delete objects.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +13,9 @@ use parking_lot::Mutex;
 
 use crate::{NAME, Object, State};
 
+/// The entries of one answer to a listing.
+const PAGE: usize = 1000;
+
 type Answer = http::Result<Response<Full<Bytes>>>;
 
 /// An error closes the connection.
@@ -21,12 +25,23 @@ pub async fn answer(
 ) -> Result<Response<Full<Bytes>>, Box<dyn std::error::Error + Send + Sync>> {
     let (head, body) = request.into_parts();
     let body = body.collect().await?.to_bytes();
+    let delay = state.lock().delay;
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
+
     let mut state = state.lock();
     if state.is_down {
         return Err("the bucket is down".into());
     }
     let Some(key) = key(&head) else { return Ok(refusal(StatusCode::NOT_FOUND, "NoSuchBucket")?) };
     state.requests.push((head.method.clone(), key.clone()));
+    if let Some(busy) = &mut state.busy
+        && busy.refuses(&key)
+    {
+        return Ok(refusal(busy.status, busy.code)?);
+    }
+
     let answer = match head.method {
         Method::GET if key.is_empty() => list(&state, head.uri.query().unwrap_or_default()),
         Method::GET | Method::HEAD => get(&state, &key, &head),
@@ -57,10 +72,6 @@ fn refusal(status: StatusCode, code: &str) -> Answer {
         .body(format!("<Error><Code>{code}</Code><Message>refused</Message></Error>").into())
 }
 
-fn etag(object: &Object) -> String {
-    format!("\"{:x}\"", md5::compute(&object.bytes))
-}
-
 fn get(state: &State, key: &str, head: &Parts) -> Answer {
     let object = match state.objects.get(key) {
         None => return refusal(StatusCode::NOT_FOUND, "NoSuchKey"),
@@ -68,7 +79,7 @@ fn get(state: &State, key: &str, head: &Parts) -> Answer {
         Some(object) => object,
     };
     let answer = Response::builder()
-        .header(header::ETAG, etag(object))
+        .header(header::ETAG, object.etag())
         .header(header::LAST_MODIFIED, object.modified.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
     let size = object.bytes.len();
     let (answer, bytes) = match range(head) {
@@ -101,30 +112,44 @@ fn put(state: &mut State, key: String, head: &Parts, body: Bytes) -> Answer {
         return refusal(StatusCode::PRECONDITION_FAILED, "PreconditionFailed");
     }
     let object = Object::new(body);
-    let answer = Response::builder().header(header::ETAG, etag(&object)).body(Full::default());
+    let answer = Response::builder().header(header::ETAG, object.etag()).body(Full::default());
     state.objects.insert(key, object);
     answer
 }
 
-/// All matches fit into one page.
+/// The token for the next page is the last key that this one stands for.
 fn list(state: &State, query: &str) -> Answer {
     let query: BTreeMap<_, _> = form_urlencoded::parse(query.as_bytes()).collect();
-    let [prefix, after] = ["prefix", "start-after"].map(|name| query.get(name).map_or("", |value| value));
-    let mut rows = String::new();
+    let [prefix, after, token] =
+        ["prefix", "start-after", "continuation-token"].map(|name| query.get(name).map_or("", |value| value));
+    let mut rows = Vec::new();
     let mut directories = BTreeSet::new();
-    for (key, object) in state.objects.iter().filter(|(key, _)| key.as_str() > after) {
+    let mut last = "";
+    let mut continuation = String::new();
+    for (key, object) in state.objects.range::<str, _>((Excluded(after.max(token)), Unbounded)) {
         let Some(rest) = key.strip_prefix(prefix) else { continue };
-        if let Some((directory, _)) = rest.split_once('/').filter(|_| query.contains_key("delimiter")) {
-            directories.insert(format!("<CommonPrefixes><Prefix>{prefix}{directory}/</Prefix></CommonPrefixes>"));
+        let directory = rest.split_once('/').filter(|_| query.contains_key("delimiter")).map(|(name, _)| name);
+        if rows.len() + directories.len() == PAGE && directory.is_none_or(|name| !directories.contains(name)) {
+            continuation =
+                format!("<IsTruncated>true</IsTruncated><NextContinuationToken>{last}</NextContinuationToken>");
+            break;
+        }
+
+        last = key;
+        if let Some(name) = directory {
+            directories.insert(name);
             continue;
         }
-        rows += &format!(
+        rows.push(format!(
             "<Contents><Key>{key}</Key><Size>{}</Size><ETag>{}</ETag><LastModified>{:.3}</LastModified></Contents>",
             object.bytes.len(),
-            etag(object),
+            object.etag(),
             object.modified
-        );
+        ));
     }
-    rows.extend(directories);
-    Response::builder().body(format!("<ListBucketResult>{rows}</ListBucketResult>").into())
+
+    rows.extend(
+        directories.iter().map(|name| format!("<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>")),
+    );
+    Response::builder().body(format!("<ListBucketResult>{continuation}{}</ListBucketResult>", rows.concat()).into())
 }
