@@ -52,7 +52,14 @@ fn run() -> anyhow::Result<()> {
     command_line::completion::answer_shell();
 
     let ExpandedCommandLine { arguments, notes } = config_file::expand(envtest::setup::arguments())?;
-    match command_line::parse(&arguments, VERSION).command {
+    let command = command_line::parse(&arguments, VERSION).command;
+    if !matches!(command, Command::Server(_) | Command::Agent(_)) {
+        for note in &notes {
+            output::to_stderr(format_args!("warning: {note}\n"));
+        }
+    }
+
+    match command {
         Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name, yes }), .. }) => {
             on_runtime("warn", machine::remove_server(&admin, &name, yes))
         }
@@ -83,6 +90,7 @@ fn run() -> anyhow::Result<()> {
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
         Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
         Command::Volume(arguments) => on_runtime("error", volume::run(arguments)),
+        Command::Backup(arguments) => on_runtime("error", cli::backups::run(arguments)),
         Command::Recover(options) => on_runtime("error", recover::run(options)),
         Command::Import(arguments) => on_runtime("error", import::run(arguments)),
         Command::VolumeWorker => Ok(volume_copy::worker::main()?),

@@ -13,6 +13,7 @@ pub mod busy;
 pub mod cluster;
 pub mod families;
 mod gateway_definitions;
+mod helm;
 pub mod host;
 pub mod hosts;
 pub mod http;

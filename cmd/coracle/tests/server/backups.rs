@@ -110,17 +110,21 @@ async fn a_drill_changes_nothing_and_a_second_line_is_reported() {
     until("the write is archived", async || production.drill("")["revision"].as_u64() >= Some(revision)).await;
     let (_spare, of_spare) = spare.start(&production.path().join("kept")).await;
     get(&of_spare, &format!("{CONFIG_MAPS}/before")).await.unwrap();
-    until("production sees the second line", async || production.run("status").2.contains("second line")).await;
+    until("production sees the second line", async || production.run("status").2.contains("second cluster")).await;
     let export = "snapshot export --to=latest --recovery-key=recovery.key -n default";
-    production.fails(export, "has the backups of several lines");
+    production.fails(export, "has the backups of several clusters");
     assert_eq!(production.drill("")["ok"], false);
     until("there is an Event", async || get(&client, "/api/v1/events").await.unwrap().contains("BackupLineConflict"))
         .await;
 
+    let choice = format!("recover --version {}", report["line"].as_str().unwrap());
+    assert!(production.run("recover -d data").1.contains(&choice));
+    production.succeeds(&format!("{choice} -d data --yes"));
+    assert!(production.succeeds(export).contains("only-in-production"));
     production.succeeds(&format!("snapshot choose {}", report["line"].as_str().unwrap()));
     assert!(production.succeeds(export).contains("only-in-production"));
     production.succeeds("status");
-    spare.fails("status", "has dropped this cluster's line");
+    spare.fails("status", "were chosen instead");
 }
 
 #[tokio::test]

@@ -6,10 +6,12 @@ mod pod_network;
 
 mod admin;
 pub mod availability;
+pub mod backups;
 pub mod bug_report;
 pub mod check_config;
 pub mod cluster;
 pub mod command_line;
+mod coverage;
 pub mod dev;
 pub mod image;
 pub mod import;

@@ -2,6 +2,8 @@
 
 use std::io::IsTerminal as _;
 
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+
 /// Whether a person would see a question, and could answer it.
 pub fn is_at_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
@@ -19,11 +21,29 @@ pub fn ask(question: &str) -> bool {
 }
 
 fn answer_to(prompt: &str) -> Option<String> {
+    ask_for_text(prompt).map(|answer| answer.to_lowercase())
+}
+
+/// The terminal does not show the answer.
+pub fn ask_for_secret(prompt: &str) -> Option<String> {
+    let usual = tcgetattr(std::io::stdin()).ok()?;
+    let mut silent = usual.clone();
+    silent.local_modes.remove(LocalModes::ECHO);
+    silent.local_modes.insert(LocalModes::ECHONL);
+
+    tcsetattr(std::io::stdin(), OptionalActions::Now, &silent).ok()?;
+    let answer = ask_for_text(prompt);
+    tcsetattr(std::io::stdin(), OptionalActions::Now, &usual).ok()?;
+    answer
+}
+
+/// `None` without a terminal.
+pub fn ask_for_text(prompt: &str) -> Option<String> {
     if !std::io::stdin().is_terminal() {
         return None;
     }
     eprint!("{prompt} ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).ok()?;
-    Some(answer.trim().to_lowercase())
+    Some(answer.trim().to_owned())
 }

@@ -9,7 +9,7 @@ use config::cluster_wide::RULES;
 use crate::local_server::LocalServer;
 use crate::local_service::LocalService;
 
-fn read(server: &LocalServer) -> anyhow::Result<SavedSettings> {
+pub fn read(server: &LocalServer) -> anyhow::Result<SavedSettings> {
     let key_file = LocalService::of(server.invocation.clone())?.setting("secrets-encryption-key-file");
     let saved = SavedSettings::read(&server.data_dir, (!key_file.is_empty()).then(|| Path::new(&key_file)))?;
     saved.context("this server is not ready, and has no copy of the settings yet")

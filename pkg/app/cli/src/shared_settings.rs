@@ -50,7 +50,7 @@ pub fn print_differences(report: &SettingsReport) {
     }
 }
 
-async fn read(admin: &AdminOptions) -> anyhow::Result<SettingsReport> {
+pub(crate) async fn read(admin: &AdminOptions) -> anyhow::Result<SettingsReport> {
     let text = raw::get(&local_server::connect(admin).await?, SETTINGS_PATH).await;
     Ok(apimachinery::json::from_str(&text.map_err(|error| admin::explain(admin, error))?)?)
 }
@@ -149,7 +149,7 @@ fn print_values(change: &SettingsChange, after: Option<&SettingsReport>) {
     }
 }
 
-async fn change(admin: &AdminOptions, change: SettingsChange) -> anyhow::Result<()> {
+pub(crate) async fn change(admin: &AdminOptions, change: SettingsChange) -> anyhow::Result<()> {
     let (before, revision) = match store(admin, &change).await {
         Ok(stored) => stored,
         Err(StoreFailure::Refused(error)) => return Err(error),

@@ -1,6 +1,6 @@
 //! `coracle snapshot`: over the API if the server runs, otherwise directly in its directory.
 
-mod drill;
+pub(crate) mod drill;
 mod lines;
 pub(crate) mod revocations;
 pub(crate) mod source;
@@ -73,16 +73,20 @@ pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Resu
 }
 
 /// Where the snapshots of this machine's server are.
-struct ServerSnapshots(SnapshotDirectoryOptions);
+pub(crate) struct ServerSnapshots(pub SnapshotDirectoryOptions);
 
 impl ServerSnapshots {
-    fn directory(&self) -> PathBuf {
+    pub fn admin(&self) -> AdminOptions {
+        AdminOptions { config: self.0.config.clone(), kubeconfig: self.0.kubeconfig.clone() }
+    }
+
+    pub fn directory(&self) -> PathBuf {
         snapshot_directory(&self.0.data_dir, self.0.snapshot_dir.as_deref())
     }
 
     /// A client for the server, or `None` without a kubeconfig.
     async fn client(&self) -> anyhow::Result<Option<Client>> {
-        let admin = AdminOptions { config: None, kubeconfig: self.0.kubeconfig.clone() };
+        let admin = self.admin();
         if !admin.kubeconfig.exists() && !std::env::split_paths(&admin.kubeconfig).any(|file| file.exists()) {
             return Ok(None);
         }
@@ -96,7 +100,7 @@ impl ServerSnapshots {
         Ok(response.as_ref().map(apimachinery::json::from_value).transpose()?)
     }
 
-    async fn request_list(&self) -> anyhow::Result<Option<SnapshotList<ListedSnapshot>>> {
+    pub async fn request_list(&self) -> anyhow::Result<Option<SnapshotList<ListedSnapshot>>> {
         self.request("GET", SNAPSHOTS_PATH, &Value::Null).await
     }
 
@@ -149,7 +153,11 @@ impl ServerSnapshots {
         Ok(())
     }
 
-    async fn list(&self, output: ListFormat, bucket: Option<Bucket>) -> anyhow::Result<()> {
+    /// The local snapshots are there in any case. The inner error is the bucket's.
+    pub async fn all(
+        &self,
+        bucket: Option<&Bucket>,
+    ) -> anyhow::Result<(Vec<ListedSnapshot>, Result<(), offsite::Error>)> {
         let mut all = match self.request_list().await? {
             Some(answer) => answer.snapshots,
             // A new machine has only the bucket.
@@ -161,8 +169,12 @@ impl ServerSnapshots {
             let located = |one: ListedSnapshot| ListedSnapshot { name: bucket.location(&one.name), ..one };
             bucket.snapshots().await.map(|all| all.into_iter().map(located).collect())
         };
-        // The local ones are shown in any case.
         let outcome = in_bucket().await.map(|more| all.extend(more));
+        Ok((all, outcome))
+    }
+
+    async fn list(&self, output: ListFormat, bucket: Option<Bucket>) -> anyhow::Result<()> {
+        let (all, outcome) = self.all(bucket.as_ref()).await?;
         match output {
             ListFormat::Table => print!("{}", table(&all)),
             ListFormat::Json => println!("{}", serde_json::to_string_pretty(&all)?),
@@ -207,12 +219,14 @@ impl ServerSnapshots {
 
 /// Saves a snapshot on the server of a kubeconfig, and returns its path there.
 pub(crate) async fn save_through(admin: &AdminOptions, name: &str) -> anyhow::Result<PathBuf> {
-    let client = admin::connect(admin).await?;
-    let request = json!(SaveRequest { name: name.to_owned() });
-    let lines = raw::post_for_lines(&client, SNAPSHOTS_PATH, &request).await?;
-
-    let answer = follow(pin!(lines), &progress_bar()).await?;
+    let answer = save_on(&admin::connect(admin).await?, name).await?;
     Ok(answer.directory.join(&answer.snapshots.first().context("the server names no snapshot")?.name))
+}
+
+pub(crate) async fn save_on(client: &Client, name: &str) -> anyhow::Result<SavedSnapshot<ListedSnapshot>> {
+    let request = json!(SaveRequest { name: name.to_owned() });
+    let lines = none_if_unreachable(raw::post_for_lines(client, SNAPSHOTS_PATH, &request).await)?;
+    follow(pin!(lines.context("the server does not answer")?), &progress_bar()).await
 }
 
 /// Returns `None` if no server answered, and an error if it refused.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use admin_api::problem::failures;
 use admin_api::status::ClusterStatus;
 use anyhow::{bail, ensure};
+use backup_coverage::Coverage;
 use config::joining::AdminOptions;
 use config::store::{StatusOptions, StoreOutputFormat};
 use futures::future::LocalBoxFuture;
@@ -33,6 +34,8 @@ struct StatusJson<'a> {
     volumes: Vec<VolumeRow>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     settings_differences: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    coverage: Option<&'a Coverage>,
 }
 
 pub fn run(options: &StatusOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
@@ -60,7 +63,9 @@ pub fn run(options: &StatusOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
 
 pub(crate) async fn check(admin: &AdminOptions) -> anyhow::Result<ClusterHealth> {
     let check_with = async |client: client::Client| {
-        health::check(&client, CheckDepth::Fresh).await.map_err(|error| admin::explain(admin, error))
+        let health = health::check(&client, CheckDepth::Fresh).await.map_err(|error| admin::explain(admin, error))?;
+        health.still_awaited.try_write(&client).await;
+        anyhow::Ok(health)
     };
     let Some(server) = local_server::in_trouble(admin).await else {
         return check_with(admin::connect(admin).await?).await;
@@ -104,6 +109,7 @@ pub(crate) fn as_json(health: &ClusterHealth) -> serde_json::Result<String> {
         nodes: health.nodes,
         volumes: VolumeSummary::of(&health.volumes).rows,
         settings_differences: health.settings.differences(),
+        coverage: health.coverage.as_ref(),
     })
 }
 
@@ -115,16 +121,15 @@ fn print(health: &ClusterHealth) {
         None => {}
     }
     print!("{}", VolumeSummary::of(&health.volumes));
+    print_coverage(health);
     shared_settings::print_differences(&health.settings);
     for checks in &health.checks_off {
         println!("Checks that are off on {}.", printable(checks));
     }
 
     if health.status.problems.is_empty() {
-        println!(
-            "{}",
-            if health.checks_off.is_empty() { "No problem was found." } else { "The other checks found no problem." }
-        );
+        let is_whole = health.checks_off.is_empty() && health.coverage.iter().all(|it| it.gaps.is_empty());
+        println!("{}", if is_whole { "No problem was found." } else { "The other checks found no problem." });
         return;
     }
     println!("\nProblems:");
@@ -134,5 +139,16 @@ fn print(health: &ClusterHealth) {
             println!("    also: {}", printable(&seen.message));
         }
         println!("  {}", printable(&cause.remedy));
+    }
+}
+
+fn print_coverage(health: &ClusterHealth) {
+    let settings = &health.settings;
+    let lacks_bucket = !settings.servers.is_empty() && settings.value_of("etcd-s3") != Some("true");
+    if lacks_bucket && health.status.backups.is_none() && !health.status.rehearsal {
+        println!("No backup goes to a bucket; `coracle backup setup URL` turns that on.");
+    }
+    if let Some(coverage) = &health.coverage {
+        print!("{coverage}");
     }
 }

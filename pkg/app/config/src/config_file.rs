@@ -18,10 +18,11 @@ pub use crate::config_sources::drop_in_directory;
 use crate::config_sources::{Settings, config_path, files, merged};
 use crate::config_values::ConfigValue;
 use crate::given_flags::SWITCHED_OFF;
-use crate::{Cli, cluster_bucket, config_keys, k3s};
+use crate::{Cli, cluster_bucket, config_keys, k3s, recovery_flags};
 
 /// The commands for administrators that read the file.
-const ADMIN_COMMANDS: [&str; 13] = [
+const ADMIN_COMMANDS: [&str; 14] = [
+    "backup",
     "reconnect",
     "recover",
     "availability",
@@ -41,7 +42,7 @@ const ADMIN_COMMANDS: [&str; 13] = [
 #[derive(Debug)]
 pub struct ExpandedCommandLine {
     pub arguments: Vec<OsString>,
-    /// Lines for the log, about settings that have no meaning here.
+    /// Lines for the log, about settings that have no meaning here. A command prints them as warnings.
     pub notes: Vec<String>,
 }
 
@@ -87,7 +88,7 @@ fn plain_switches(cli: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
     ours.into_iter().filter_map(plain).chain(rest).collect()
 }
 
-fn with_settings(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<ExpandedCommandLine> {
+fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<ExpandedCommandLine> {
     let (at, command) = named(cli, &arguments);
     let first = arguments.get(1).and_then(|first| first.to_str()).filter(|_| at > 0).unwrap_or_default().to_owned();
     let runs = at == 1 && matches!(first.as_str(), "server" | "agent");
@@ -99,15 +100,26 @@ fn with_settings(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<Expa
     }
     let files = files(&path, explicit)?;
     // The file may hold a token. Users with a kubeconfig of their own need no access to it.
-    if !runs && !explicit && files.iter().any(|file| is_private(file)) {
-        return Ok(ExpandedCommandLine { arguments, notes: Vec::new() });
-    }
-    let mut settings = merged(&files)?;
-    if !runs && command.get_arguments().any(|flag| flag.get_id() == "etcd_s3") {
+    let is_closed = !runs && !explicit && files.iter().any(|file| is_private(file));
+    let mut settings = if is_closed { Settings::new() } else { merged(&files)? };
+    if !runs && !is_closed && command.get_arguments().any(|flag| flag.get_id() == "etcd_s3") {
         let (line, _) = insert(cli, arguments.clone(), &settings, runs);
         cluster_bucket::add(command, &plain_switches(cli, line.arguments), &mut settings);
     }
-    let (expanded, problems) = insert(cli, arguments, &settings, runs);
+
+    let mut warning = None;
+    if recovery_flags::takes_file(command) {
+        for index in at + 1..arguments.len() {
+            let before = arguments[index - 1].to_string_lossy();
+            if !before.starts_with('-') || !takes_next(command, &before) {
+                recovery_flags::mark_if_file(&mut arguments[index]);
+            }
+        }
+        warning = recovery_flags::add(command, &arguments, &mut settings)?;
+    }
+
+    let (mut expanded, problems) = insert(cli, arguments, &settings, runs);
+    expanded.notes.extend(warning);
     if problems.all.is_empty() { Ok(expanded) } else { Err(problems.into()) }
 }
 

@@ -12,6 +12,8 @@ use ipnet::IpNet;
 
 pub mod authentication;
 pub mod availability;
+pub mod backups;
+pub mod bucket_choice;
 pub mod cluster;
 mod cluster_bucket;
 pub mod cluster_wide;
@@ -43,6 +45,8 @@ mod parsers;
 pub mod portable;
 pub mod reconnect;
 pub mod recover;
+pub mod recovery_file;
+mod recovery_flags;
 mod resources;
 pub mod runtime_config;
 pub mod scheduler;
@@ -117,10 +121,12 @@ pub enum Command {
     /// Save, list, delete, restore, test and export snapshots of the cluster
     #[command(alias = "etcd-snapshot")]
     Snapshot(SnapshotArguments),
-    /// Back up, restore and move the data of local volumes
+    /// List local volumes, move them to another node, and keep standby copies
     Volume(volumes::VolumeArguments),
-    /// Bring back a namespace, a moment, missing data, or the whole cluster on a blank machine; prints a plan and asks first
-    #[command(mut_arg("file", |file| file.required_unless_present(clap::builder::Resettable::Reset)))]
+    /// Set up, take, list and test backups of the cluster and its data
+    Backup(backups::BackupArguments),
+    /// Undo a deletion or an upgrade, or recover from the loss of a node or of all machines; prints a plan and asks first
+    #[command(mut_args(recover::adapt_flag), after_help = recover::EXAMPLES)]
     Recover(recover::RecoverOptions),
     /// Copy the objects and local volumes of another cluster, such as one of k3s, into this one
     Import(import::ImportArguments),

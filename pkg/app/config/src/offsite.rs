@@ -3,14 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use apimachinery::text::read_settings;
-use clap::Args;
+use anyhow::{Context as _, anyhow, bail};
+use clap::builder::Resettable::Reset;
+use clap::{Args, Command, FromArgMatches as _};
 use jiff::Timestamp;
 use offsite::lines::LineId;
 use offsite::{AgeRecipient, Bucket, BucketLookup, OffsiteTarget, RecoveryKey};
 
 use crate::parsers::parse_duration;
+use crate::recovery_file::{RecoveryFile, RecoverySettings, flag_value};
 use crate::scope::{CLUSTER_BUCKET, CLUSTER_LOOPS};
 
 /// The bucket, for servers and for `coracle snapshot`.
@@ -23,7 +24,7 @@ pub struct BucketOptions {
     /// Host and port of the S3 server
     #[arg(long, alias = "s3-endpoint", value_name = "HOST", default_value = "s3.amazonaws.com")]
     #[arg(add = CLUSTER_BUCKET)]
-    etcd_s3_endpoint: String,
+    pub etcd_s3_endpoint: String,
     /// CA certificates of that server, besides the system's
     #[arg(long, alias = "s3-endpoint-ca", value_name = "FILE", add = CLUSTER_BUCKET.file())]
     etcd_s3_endpoint_ca: Option<PathBuf>,
@@ -74,6 +75,27 @@ impl std::fmt::Debug for BucketOptions {
 }
 
 impl BucketOptions {
+    /// Takes nothing from the variables of this process.
+    pub fn of(settings: &RecoverySettings) -> anyhow::Result<Self> {
+        let command = Self::augment_args(Command::new("bucket")).mut_args(|flag| flag.env(Reset)).no_binary_name(true);
+        let mut arguments = Vec::new();
+        for flag in command.get_arguments() {
+            let Some((key, text)) = flag.get_long().and_then(|key| settings.get_key_value(key)) else { continue };
+            if flag.get_action().takes_values() {
+                arguments.push(format!("--{key}={}", flag_value(key, text)?));
+            } else if text == "true" {
+                arguments.push(format!("--{key}"));
+            }
+        }
+
+        let parsed = command.try_get_matches_from(arguments).and_then(|matches| Self::from_arg_matches(&matches));
+        parsed.map_err(|error| anyhow!(crate::config_keys::summary(&error)))
+    }
+
+    fn session_token(&self) -> Option<String> {
+        self.etcd_s3_session_token.clone().filter(|token| !token.is_empty())
+    }
+
     /// The machine of a rehearsal only reads the bucket.
     pub fn for_data_dir(&self, data_dir: &Path) -> Self {
         Self { is_read_only: backup::rehearsal::is_marked(data_dir), ..self.clone() }
@@ -94,7 +116,7 @@ impl BucketOptions {
             ("etcd-s3-region", Some(self.etcd_s3_region.clone())),
             ("etcd-s3-access-key", self.etcd_s3_access_key.clone()),
             ("etcd-s3-secret-key", self.etcd_s3_secret_key.clone()),
-            ("etcd-s3-session-token", self.etcd_s3_session_token.clone()),
+            ("etcd-s3-session-token", self.session_token()),
         ];
         all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -117,7 +139,7 @@ impl BucketOptions {
             region: self.etcd_s3_region.clone(),
             access_key: needed(&self.etcd_s3_access_key, "access-key")?,
             secret_key: needed(&self.etcd_s3_secret_key, "secret-key")?,
-            session_token: self.etcd_s3_session_token.clone(),
+            session_token: self.session_token(),
             authority: self.etcd_s3_endpoint_ca.as_ref().map(read).transpose()?,
             verifies: !self.etcd_s3_skip_ssl_verify,
             is_plain_http: self.etcd_s3_insecure,
@@ -134,7 +156,7 @@ impl BucketOptions {
 pub struct OffsiteOptions {
     #[command(flatten)]
     pub bucket: BucketOptions,
-    /// Public key (age1...) for which backups in the bucket are encrypted; may be repeated. `coracle snapshot keygen`
+    /// Public key (age1...) for which backups in the bucket are encrypted; may be repeated. `coracle backup setup`
     /// creates one
     #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = RecipientParser)]
     #[arg(add = CLUSTER_LOOPS.spreading())]
@@ -142,7 +164,7 @@ pub struct OffsiteOptions {
     /// Number of this server's scheduled snapshots that the bucket keeps; 0 keeps all [default: --snapshot-retention]
     #[arg(long, value_name = "COUNT", add = CLUSTER_LOOPS.spreading())]
     pub etcd_s3_retention: Option<usize>,
-    /// Send all changes to the bucket too, for `coracle snapshot restore --to`
+    /// Send all changes to the bucket too, for `coracle recover --to`
     #[arg(long, add = CLUSTER_LOOPS.spreading())]
     pub log_archive: bool,
     /// Longest time that a change waits for its upload
@@ -210,7 +232,7 @@ pub struct SourceOptions {
     /// With --to: take this line from `coracle snapshot lines`, if the bucket has several
     #[arg(long, value_name = "ID", conflicts_with = "file")]
     pub line: Option<LineId>,
-    /// File with the secret key of the bucket's backups
+    /// The recovery file of `coracle backup setup`, or a file with only the secret key
     #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
     #[command(flatten)]
@@ -239,6 +261,5 @@ impl SourceOptions {
 }
 
 pub fn read_recovery_key(file: &Path) -> anyhow::Result<RecoveryKey> {
-    let read = || anyhow::Ok(RecoveryKey::parse(&read_settings(std::fs::File::open(file)?)?)?);
-    read().with_context(|| format!("--recovery-key {}", file.display()))
+    Ok(RecoveryFile::read(file).with_context(|| format!("--recovery-key {}", file.display()))?.key)
 }

@@ -2,16 +2,53 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::builder::Resettable::Reset;
+use clap::{Arg, Args};
 
 use crate::offsite::SourceOptions;
 use crate::snapshots::SnapshotDirectoryOptions;
 
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  Before anything happens, turn backups on. This writes the recovery file, recovery.key:
+    coracle backup setup https://s3.example.com/backups --access-key KEY --secret-key SECRET
+  List the recent deletions and changes, each with the command that undoes it:
+    coracle recover --recovery-key recovery.key
+  Undo `helm uninstall wiki`. The other applications keep all their data:
+    coracle recover -n shop release/wiki --recovery-key recovery.key
+  Undo an upgrade with a bad migration, in the objects and in the data:
+    coracle recover -n shop deployment/wiki --recovery-key recovery.key
+  List the versions of a claim's data, and take one:
+    coracle recover -n shop pvc/data
+    coracle recover -n shop pvc/data --version ID
+  A node is lost and switched off. Start its pods from their standby copies or backups:
+    coracle recover --machine-is-off
+  All machines are lost. On a blank one:
+    coracle recover recovery.key";
+
+/// The flags that other commands share mean more here.
+pub(crate) fn adapt_flag(flag: Arg) -> Arg {
+    match flag.get_id().as_str() {
+        "file" => flag.required_unless_present(Reset).conflicts_with(Reset).value_name("WHAT").help(
+            "An application, such as release/wiki, deployment/wiki or pvc/data; the recovery file; or a snapshot",
+        ),
+        "to" => flag.help("Go back to a moment, such as 2030-01-31T14:05:09Z, or latest"),
+        "line" => flag.conflicts_with(Reset),
+        _ => flag,
+    }
+}
+
 #[derive(Clone, Debug, Args)]
 pub struct RecoverOptions {
-    /// Bring back only this namespace, while the cluster keeps running
+    /// Namespace of the application. Without one, bring back this namespace while the cluster keeps running
     #[arg(long, short = 'n', value_name = "NAME", value_parser = parse_namespace)]
     pub namespace: Option<String>,
+    /// Take this version of a claim, undo this change of an application, or take this one of two clusters in the bucket
+    #[arg(long, value_name = "ID", conflicts_with = "line")]
+    pub version: Option<String>,
+    /// Make a copy of the application in this namespace, and leave the original alone
+    #[arg(long, value_name = "NAMESPACE", value_parser = parse_namespace)]
+    pub into: Option<String>,
     /// Do not ask
     #[arg(long, short = 'y')]
     pub yes: bool,

@@ -121,7 +121,7 @@ pub enum VolumeCommand {
         #[arg(long)]
         machine_is_off: bool,
     },
-    /// Take one of a volume's two versions, and set the other aside
+    /// Take one of a volume's two versions, or the data that a restore has replaced, and set the other aside
     Choose {
         /// Name of the claim
         claim: String,
@@ -198,6 +198,9 @@ pub struct RestoreOptions {
     /// Take the last backup up to this time, such as 2030-01-31T14:05:09Z
     #[arg(long, value_name = "TIME", default_value = "latest", value_parser = parse_moment)]
     pub time: RestorePoint,
+    /// Take this version from `coracle backup ls`, and set the claim's data aside: a backup, the standby copy or a directory
+    #[arg(long, value_name = "ID", conflicts_with_all = ["all", "all_namespaces", "time", "from_volume"])]
+    pub version: Option<String>,
     /// Restore one claim under this name, and leave the original alone
     #[arg(long = "as", value_name = "CLAIM", conflicts_with_all = ["all", "all_namespaces"])]
     pub new_name: Option<String>,

@@ -31,21 +31,29 @@ pub async fn problems(admin: &Client, keeper: &SnapshotKeeper, place: &BackupPla
     }
 
     let volumes = volumes.into_iter().filter_map(|object| LocalVolume::of(object).ok());
-    let checks: Vec<_> = volumes.map(|volume| problem(volume, &secret, place).boxed()).collect();
+    let mut checks = vec![password_problem(place).boxed()];
+    checks.extend(volumes.map(|volume| problem(volume, &secret, place).boxed()));
     let found = stream::iter(checks).buffer_unordered(PARALLEL_VOLUMES).take_until(tokio::time::sleep(TIME_LIMIT));
     found.filter_map(std::future::ready).collect().await
 }
 
+/// The check of the snapshots reports a bucket that does not answer.
+async fn password_problem(place: &BackupPlace) -> Option<String> {
+    let BackupPlace::Bucket(folder) = place else { return None };
+    let text = "the new recovery key does not open the backups of all volumes yet; keep the old key until it does";
+    (folder.password_state().await.ok()? == offsite::PasswordState::Outdated).then(|| text.to_owned())
+}
+
 async fn problem(volume: LocalVolume, secret: &Secret, place: &BackupPlace) -> Option<String> {
     let state = &volume.record.backup;
-    let time = state.last.as_ref()?.time;
-    if !volume.is_bound() || !state.is_expected || state.failure.is_some() {
+    let last = state.last.clone()?;
+    if !volume.is_bound() || !state.is_expected || state.failure.is_some() || state.has_old_destination {
         return None;
     }
 
     let name = volume.repository();
     let is_present = match keys::password(secret, &name) {
-        Ok(password) => place.in_repository(&name, password, move |it| it.has_files_for(time)).await,
+        Ok(password) => place.in_repository(&name, password, move |it| it.has_files_for(&last)).await,
         Err(error) => Err(error.into()),
     };
 
@@ -53,7 +61,7 @@ async fn problem(volume: LocalVolume, secret: &Secret, place: &BackupPlace) -> O
     match is_present {
         Ok(Some(true)) => None,
         Ok(_) => Some(format!(
-            "claim {claim}: files of its backups are missing or damaged; `coracle volume backup -n {} {}` stores its data again",
+            "claim {claim}: files of its backups are missing or damaged; `coracle backup now -n {} {}` stores its data again",
             claim.namespace, claim.name
         )),
         Err(error) => Some(format!("claim {claim}: its backups cannot be read: {error}")),

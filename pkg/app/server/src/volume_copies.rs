@@ -31,6 +31,13 @@ fn retention(options: &ServerOptions, has_bucket: bool) -> Retention {
     }
 }
 
+/// Changes with the bucket and the recovery keys. The servers' directories may differ, and count as one.
+fn destination(options: &ServerOptions, place: &BackupPlace) -> String {
+    let BackupPlace::Bucket(folder) = place else { return "directory".to_owned() };
+    let text = format!("{} {} {}", options.offsite.bucket.etcd_s3_endpoint, folder.location(""), folder.fingerprint());
+    format!("{:08x}", component_base::hash::fnv32a(text.as_bytes()))
+}
+
 pub fn settings(
     context: &ServerContext,
     server: &apiserver::Server,
@@ -42,7 +49,7 @@ pub fn settings(
     let snapshots = &options.snapshots;
     let cron = (!snapshots.disable_snapshots).then(|| snapshots.snapshot_schedule_cron.clone());
     let next_time = Arc::new(move |time| cron.as_ref()?.next(time));
-    let schedule = BackupSchedule { next_time, retention: retention(options, bucket.is_some()) };
+    let retention = retention(options, bucket.is_some());
 
     let makes_backups = options.volumes.volume_backups;
     let home =
@@ -50,6 +57,7 @@ pub fn settings(
     let cluster = home.line().id;
     let directory = snapshot_directory(&options.common.data_dir, snapshots.snapshot_dir.as_deref());
     let place = BackupPlace::new(bucket.map(Into::into), directory);
+    let schedule = BackupSchedule { next_time, retention, destination: destination(options, &place) };
 
     let dial = crate::kubelet_routes::dial_by_name(server.config());
     let relay = Arc::new(VolumeRelay::new(dial, place, options.volumes.limits(), Arc::new(home)));

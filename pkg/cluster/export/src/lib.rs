@@ -65,6 +65,7 @@ pub struct Export {
 }
 
 /// An object as the snapshot has it.
+#[derive(Clone, Debug, PartialEq)]
 pub struct SavedObject {
     /// The name of its resource.
     pub plural: String,
@@ -72,9 +73,9 @@ pub struct SavedObject {
 }
 
 /// The objects that return, in the order in which they must be created.
-pub struct SelectedObjects {
-    pub objects: Vec<SavedObject>,
-    pub notes: Vec<String>,
+struct SelectedObjects {
+    objects: Vec<SavedObject>,
+    notes: Vec<String>,
 }
 
 /// Exports one namespace, or the whole cluster.
@@ -84,11 +85,7 @@ pub fn export(state: &mvcc::Snapshot, keys: pki::SecretKeys, namespace: Option<&
 }
 
 /// The objects of one namespace, or of the whole cluster, with all their fields.
-pub fn selected(
-    state: &mvcc::Snapshot,
-    keys: pki::SecretKeys,
-    namespace: Option<&str>,
-) -> Result<SelectedObjects, Error> {
+fn selected(state: &mvcc::Snapshot, keys: pki::SecretKeys, namespace: Option<&str>) -> Result<SelectedObjects, Error> {
     let encryption = Encryption { prefix: "", keys };
     let mut objects = Vec::new();
     for record in state.range(b"/registry/", None) {
@@ -119,8 +116,12 @@ pub fn unreadable(state: &mvcc::Snapshot, keys: pki::SecretKeys) -> Vec<String> 
 
 /// The readable objects of a resource of the core group, such as `persistentvolumes`.
 pub fn objects_of(state: &mvcc::Snapshot, keys: pki::SecretKeys, resource: &str) -> Vec<Value> {
+    objects_in_group(state, keys, "core", resource)
+}
+
+pub fn objects_in_group(state: &mvcc::Snapshot, keys: pki::SecretKeys, group: &str, resource: &str) -> Vec<Value> {
     let encryption = Encryption { prefix: "", keys };
-    let prefix = format!("/registry/core/{resource}/");
+    let prefix = format!("/registry/{group}/{resource}/");
     let objects = state.range(prefix.as_bytes(), None).map(|record| encryption.open(record));
     objects.take_while(|stored| stored.key().starts_with(&prefix)).map(|stored| stored.decode()).collect()
 }
@@ -128,6 +129,10 @@ pub fn objects_of(state: &mvcc::Snapshot, keys: pki::SecretKeys, resource: &str)
 fn describe(object: &Value) -> String {
     let separator = if object.namespace().is_empty() { "" } else { "/" };
     format!("{} {}{separator}{}", object.kind(), object.namespace(), object.name())
+}
+
+pub fn finished_note(object: &Value) -> String {
+    format!("the {} had finished and is left out, so that it does not run again", describe(object))
 }
 
 fn select(mut objects: Vec<SavedObject>, namespace: Option<&str>) -> Result<SelectedObjects, Error> {
@@ -146,7 +151,7 @@ fn select(mut objects: Vec<SavedObject>, namespace: Option<&str>) -> Result<Sele
         let is_its = |service: &&Value| service.name() == object.name() && service.namespace() == object.namespace();
         let omission = omission(object, || services.iter().find(is_its));
         if omission == Some(Omission::Finished) {
-            notes.push(format!("the {} had finished and is left out, so that it does not run again", describe(object)));
+            notes.push(finished_note(object));
         }
         omission.is_none()
     });

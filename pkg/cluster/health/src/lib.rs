@@ -5,6 +5,7 @@
 mod charts;
 mod nodes;
 mod outage;
+mod recoveries;
 mod request;
 mod verdict;
 mod volumes;
@@ -13,6 +14,8 @@ use admin_api::paths::{BACKUP_CHECK_PATH, PROBLEMS_PATH, SERVERS_PATH, SETTINGS_
 use admin_api::problem::{Problem, WRONG_CLOCK, area};
 use admin_api::servers::ServerList;
 use admin_api::status::{BackupStatus, ClusterStatus, UNNAMED};
+use backup_coverage::Coverage;
+use backup_coverage::record::AwaitedWorkloads;
 use client::{Client, raw};
 use cluster_settings::SettingsReport;
 use futures::future::BoxFuture;
@@ -20,6 +23,7 @@ use volume_plan::{ClusterFacts, survey};
 
 pub use crate::nodes::{NodeCount, open_port_remedy};
 pub use crate::outage::ServerOutage;
+pub use crate::recoveries::unfinished_recovery;
 use crate::request::{CheckError, get, in_time};
 pub use crate::verdict::{Verdict, verdicts};
 
@@ -41,6 +45,10 @@ pub struct ClusterHealth {
     pub checks_off: Vec<String>,
     pub volumes: ClusterFacts,
     pub settings: SettingsReport,
+    /// Only in a fresh check of a cluster with backups. Its gaps are no problems, because many are there on purpose.
+    pub coverage: Option<Coverage>,
+    /// The workloads that still have not run since a recovery. The caller may store this shorter list.
+    pub still_awaited: AwaitedWorkloads,
 }
 
 /// Fails only if the server does not describe itself. Any other check that cannot run is a problem in the list.
@@ -103,6 +111,34 @@ impl ClusterHealth {
 
         self.add_settings(settings);
         self.add(area::CHARTS, "the HelmCharts", charts);
+        self.check_recoveries(client, depth).await;
+    }
+
+    async fn check_recoveries(&mut self, client: &Client, depth: CheckDepth) {
+        let has_backups = self.status.backups.is_some() || self.settings.value_of("volume-backups") == Some("true");
+        let (unfinished, workloads) = tokio::join!(
+            in_time(recoveries::unfinished_in_namespaces(client)),
+            in_time(recoveries::check_workloads(client, has_backups && depth == CheckDepth::Fresh)),
+        );
+        self.add(area::BACKUPS, "unfinished recoveries", unfinished);
+
+        let found = match workloads {
+            Ok(found) => found,
+            Err(error) => return self.add(area::BACKUPS, "the backups of the workloads", Err(error)),
+        };
+        self.status.problems.extend(found.problems);
+        // Until a recovery has ended, pods may only seem to run.
+        if self.status.problems.iter().all(|problem| problem.reason != recoveries::UNFINISHED) {
+            self.still_awaited = found.still_awaited;
+        }
+
+        let Some(mut objects) = found.objects else { return };
+        if let Some(BackupStatus::Checked(check)) = &self.status.backups
+            && self.settings.value_of("log-archive") != Some("true")
+        {
+            objects.saved_until = check.restores_to.as_ref().and_then(|time| time.parse().ok());
+        }
+        self.coverage = Some(Coverage::of(&objects));
     }
 
     fn add_settings(&mut self, settings: Result<SettingsReport, CheckError>) {

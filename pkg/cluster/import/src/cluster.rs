@@ -40,13 +40,13 @@ impl ClusterApi {
         answer.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))).map_err(|error| self.failed(error))
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Result<Value, ImportError> {
+    pub async fn get(&self, path: &str) -> Result<Value, ImportError> {
         let text = self.answer(raw::get(&self.client, path)).await?;
         apimachinery::tree::parse_text(&text).map_err(|error| self.failed(kube::Error::SerdeError(error)))
     }
 
     /// `None` if the object or its kind does not exist.
-    pub(crate) async fn find(&self, path: &str) -> Result<Option<Value>, ImportError> {
+    pub async fn find(&self, path: &str) -> Result<Option<Value>, ImportError> {
         match self.get(path).await {
             Err(error) if error.code() == Some(404) => Ok(None),
             found => found.map(Some),
@@ -54,7 +54,7 @@ impl ClusterApi {
     }
 
     /// The objects of a collection, each with its kind. `path` may have a query.
-    pub(crate) async fn list(&self, path: &str) -> Result<Vec<Value>, ImportError> {
+    pub async fn list(&self, path: &str) -> Result<Vec<Value>, ImportError> {
         let first = format!("{path}{}limit={PAGE}", if path.contains('?') { '&' } else { '?' });
         let mut next = first.clone();
         let mut objects = Vec::new();
@@ -77,7 +77,7 @@ impl ClusterApi {
     }
 
     /// PATCH sends a merge patch.
-    pub(crate) async fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value, ImportError> {
+    pub async fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value, ImportError> {
         self.answer(raw::send(&self.client, method, path, body)).await
     }
 }
@@ -90,18 +90,18 @@ pub(crate) fn member(collection: &str, name: &str) -> String {
 }
 
 /// `Kind namespace/name`, for people.
-pub(crate) fn describe(object: &Value) -> String {
+pub fn describe(object: &Value) -> String {
     format!("{} {}", object.kind(), client::ObjectKey::new(object.namespace(), object.name()))
 }
 
 /// The state of something that the import waits for.
-pub(crate) enum Awaited<T> {
+pub enum Awaited<T> {
     Ready(T),
     /// With what is missing.
     Pending(String),
 }
 
-pub(crate) async fn wait_for<T>(
+pub async fn wait_for<T>(
     limit: Duration,
     mut look: impl AsyncFnMut() -> Result<Awaited<T>, ImportError>,
 ) -> Result<T, ImportError> {

@@ -52,13 +52,13 @@ impl ImportError {
     }
 
     /// The status of the API's answer, if there was one.
-    pub(crate) fn code(&self) -> Option<u16> {
+    pub fn code(&self) -> Option<u16> {
         let Self::Api { error, .. } = self else { return None };
         if let kube::Error::Api(status) = &**error { Some(status.code) } else { None }
     }
 
     /// The text without the name of the server.
-    pub(crate) fn cause(&self) -> String {
+    pub fn cause(&self) -> String {
         if let Self::Api { error, .. } = self { explain(error) } else { self.to_string() }
     }
 }

@@ -26,6 +26,16 @@ impl ResourceType {
         Self { api_version: api_version.to_owned(), plural: plural.to_owned(), is_custom: false, has_status: false }
     }
 
+    /// The types whose objects can be copied, and Nodes.
+    pub fn all(cluster: &ClusterApi) -> LocalBoxFuture<'_, Result<Vec<Self>, ImportError>> {
+        Box::pin(async move {
+            let crds = cluster.list("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").await?;
+            let mut types = built_in_types(cluster, &crds).await?;
+            types.extend(crds.iter().filter_map(custom_type));
+            Ok(types)
+        })
+    }
+
     /// That of all namespaces for an empty one.
     pub fn collection(&self, namespace: &str) -> String {
         let root = if self.api_version == "v1" { "api" } else { "apis" };
@@ -46,12 +56,7 @@ pub struct Inventory {
 
 impl Inventory {
     pub fn read(cluster: &ClusterApi) -> LocalBoxFuture<'_, Result<Self, ImportError>> {
-        Box::pin(async move {
-            let crds = cluster.list("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").await?;
-            let mut types = built_in_types(cluster, &crds).await?;
-            types.extend(crds.iter().filter_map(custom_type));
-            Self::of_types(cluster, types).await
-        })
+        Box::pin(async move { Self::of_types(cluster, ResourceType::all(cluster).await?).await })
     }
 
     /// Leaves out the types that the cluster does not serve.

@@ -70,6 +70,15 @@ pub struct ObjectWriter<'a> {
 impl ObjectWriter<'_> {
     /// An object that exists stays as it is.
     pub async fn write(&mut self, objects: &[ImportedObject]) -> Result<(), ImportError> {
+        let unfinished = self.create_all(objects).await?;
+        self.finish_all(unfinished).await
+    }
+
+    /// Returns the objects that need [`Self::finish_all`].
+    pub async fn create_all<'o>(
+        &mut self,
+        objects: &'o [ImportedObject],
+    ) -> Result<Vec<&'o ImportedObject>, ImportError> {
         let mut unfinished = Vec::new();
         for (number, object) in objects.iter().enumerate() {
             (self.report)(ImportProgress::Activity(format!("Creating objects: {number} of {}", objects.len())));
@@ -86,6 +95,11 @@ impl ObjectWriter<'_> {
                 Err(error) => self.note(object, error)?,
             }
         }
+        Ok(unfinished)
+    }
+
+    /// Gives the objects their statuses, owners and managers.
+    pub async fn finish_all(&mut self, mut unfinished: Vec<&ImportedObject>) -> Result<(), ImportError> {
         let waits = |owner: &Value| self.postponed.contains(text(&owner["uid"]));
         unfinished.retain(|object| !object.original.array_at("metadata/ownerReferences").iter().any(waits));
         for object in unfinished {
@@ -97,7 +111,7 @@ impl ObjectWriter<'_> {
     }
 
     /// Without an answer, the next object would fail too.
-    fn note(&mut self, object: &ImportedObject, error: ImportError) -> Result<(), ImportError> {
+    pub fn note(&mut self, object: &ImportedObject, error: ImportError) -> Result<(), ImportError> {
         if matches!(error, ImportError::Api { .. }) && error.code().is_none() {
             return Err(error);
         }

@@ -107,6 +107,10 @@ impl ObjectPreparation<'_> {
 
     /// Both clusters know this volume now, so deleting a claim of the new one must not delete its data.
     fn prepare_volume(&self, volume: &mut Value, original: &Value) {
+        // The backups of a hand-written volume are those of the old cluster.
+        if let Some(annotations) = volume.pointer_mut("/metadata/annotations") {
+            remove(annotations, &[volume_binding::COPIES, volume_binding::DATA_NODE]);
+        }
         // Without the UID, a released volume would bind to a later claim of the same name.
         if let Some(uid) = original.at("spec/claimRef/uid").filter(|_| volumes::claim_of(original).is_none()) {
             volume["spec"]["claimRef"]["uid"] = uid.clone();

@@ -15,7 +15,7 @@ fn escaped(key: &str) -> String {
 }
 
 /// The fields that keep an object from running pods, with their values.
-fn stopped_fields(object: &Value) -> Vec<(String, Value)> {
+fn stopped_fields(object: &Value, mark: &str) -> Vec<(String, Value)> {
     let field = |pointer: &str, value: Value| (pointer.to_owned(), value);
     match (object.api_version(), object.kind()) {
         // With the policy `Delete`, the claims would go with the pods.
@@ -26,10 +26,10 @@ fn stopped_fields(object: &Value) -> Vec<(String, Value)> {
             vec![field("/spec/replicas", 0.into())]
         }
         ("apps/v1", "DaemonSet") => {
-            vec![(format!("/spec/template/spec/nodeSelector/{}", escaped(STOPPED)), "true".into())]
+            vec![(format!("/spec/template/spec/nodeSelector/{}", escaped(mark)), "true".into())]
         }
         ("batch/v1", "CronJob" | "Job") => vec![field("/spec/suspend", true.into())],
-        ("v1", "Pod") => vec![field("/spec/schedulingGates", json!([{"name": STOPPED}]))],
+        ("v1", "Pod") => vec![field("/spec/schedulingGates", json!([{"name": mark}]))],
         // Its Job would upgrade the release, and so start the workloads.
         ("helm.cattle.io/v1", "HelmChart") => {
             vec![(format!("/metadata/annotations/{}", escaped(addons::helm::UNMANAGED)), "true".into())]
@@ -38,8 +38,8 @@ fn stopped_fields(object: &Value) -> Vec<(String, Value)> {
     }
 }
 
-fn former_values(object: &Value) -> Map<String, Value> {
-    apimachinery::json::from_str(annotation(object, STOPPED)).unwrap_or_default()
+fn former_values(object: &Value, mark: &str) -> Map<String, Value> {
+    apimachinery::json::from_str(annotation(object, mark)).unwrap_or_default()
 }
 
 fn set(patch: &mut Value, pointer: &str, value: Value) {
@@ -48,9 +48,14 @@ fn set(patch: &mut Value, pointer: &str, value: Value) {
 
 /// A merge patch, unless the object is stopped or runs no pods.
 pub fn stop_patch(object: &Value) -> Option<Value> {
-    let mut former = former_values(object);
+    stop_patch_with(object, STOPPED)
+}
+
+/// The same, with another annotation than that of imports.
+pub fn stop_patch_with(object: &Value, mark: &str) -> Option<Value> {
+    let mut former = former_values(object, mark);
     let mut patch = Value::Null;
-    for (pointer, stopped) in stopped_fields(object) {
+    for (pointer, stopped) in stopped_fields(object, mark) {
         let current = object.pointer(&pointer).cloned().unwrap_or_default();
         if current != stopped {
             set(&mut patch, &pointer, stopped);
@@ -58,15 +63,21 @@ pub fn stop_patch(object: &Value) -> Option<Value> {
         }
     }
     patch.as_object()?;
-    patch["metadata"]["annotations"][STOPPED] = Value::Object(former).to_string().into();
+    patch["metadata"]["annotations"][mark] = Value::Object(former).to_string().into();
     Some(patch)
 }
 
 /// A merge patch, if an import has stopped the object. A field that somebody has changed since keeps its value.
 pub fn start_patch(object: &Value) -> Option<Value> {
-    let fields = Some(stopped_fields(object)).filter(|fields| !fields.is_empty() && is_marked(object))?;
-    let mut former = former_values(object);
-    let mut patch = json!({"metadata": {"annotations": {STOPPED: null}}});
+    start_patch_with(object, STOPPED)
+}
+
+/// The same, with another annotation than that of imports.
+pub fn start_patch_with(object: &Value, mark: &str) -> Option<Value> {
+    let fields = Some(stopped_fields(object, mark))
+        .filter(|fields| !fields.is_empty() && !annotation(object, mark).is_empty())?;
+    let mut former = former_values(object, mark);
+    let mut patch = json!({"metadata": {"annotations": {mark: null}}});
     for (pointer, stopped) in fields {
         if let Some(value) = former.remove(&pointer).filter(|_| object.pointer(&pointer) == Some(&stopped)) {
             set(&mut patch, &pointer, value);

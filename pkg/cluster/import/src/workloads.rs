@@ -116,7 +116,8 @@ impl<'a> StopTargets<'a> {
     }
 }
 
-async fn switch(
+/// Applies a patch of [`switch`](mod@switch), and leaves the fields with their managers.
+pub async fn switch(
     cluster: &ClusterApi,
     resource: &ResourceType,
     object: &Value,
@@ -196,7 +197,7 @@ fn is_of_operator(pod: &Value) -> bool {
 }
 
 /// A controller names its pods, ReplicaSets and Jobs after itself.
-fn is_pod_of(pod: &Value, workload: &Value) -> bool {
+pub fn is_pod_of(pod: &Value, workload: &Value) -> bool {
     let is_named = controller_of(pod).is_some_and(|owner| text(&owner["name"]).starts_with(workload.name()));
     is_named
         && pod.namespace() == workload.namespace()

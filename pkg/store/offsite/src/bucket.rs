@@ -1,10 +1,12 @@
 //! A folder in an S3 bucket. Each operation has a time limit, and retries requests that fail.
 
 use std::io::Cursor;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::{self, AmazonS3Builder};
@@ -13,6 +15,7 @@ use object_store::{MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _
 use sha2::{Digest as _, Sha256};
 use sorting::Sort as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::time::Instant;
 
 use crate::checksum::Checksum;
 use crate::objects::{BucketObject, DownloadCache};
@@ -23,7 +26,12 @@ use crate::{Error, S3Settings};
 const PART_BYTES: usize = 8 << 20;
 /// Larger objects are no backups: the store would not fit into memory.
 const OBJECT_BYTES_MAX: u64 = 16 << 30;
-const RETRIES: usize = 4;
+/// These follow each other within a second or two.
+const QUICK_RETRIES: usize = 4;
+/// How long an operation is repeated while the bucket is busy.
+const PATIENCE: Duration = Duration::from_mins(2);
+const PAUSE_FIRST: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
 pub struct Bucket {
@@ -32,7 +40,9 @@ pub struct Bucket {
     with_checksums: Arc<dyn ObjectStore>,
     /// The provider does not know that header. The signature of each request covers its SHA-256 anyway.
     avoids_checksums: Arc<AtomicBool>,
-    is_read_only: bool,
+    pub(crate) is_read_only: bool,
+    is_patient: bool,
+    has_answered: Arc<AtomicBool>,
     name: String,
     directory: Path,
     timeout: Duration,
@@ -45,6 +55,7 @@ impl Bucket {
         let wrong = |why: &dyn std::fmt::Display| Error::Settings(why.to_string());
         settings.check()?;
         let transport = S3Transport::new(settings.authority.as_deref(), settings.verifies).map_err(|e| wrong(&e))?;
+        let has_answered = transport.has_answered.clone();
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&settings.bucket)
             .with_region(&settings.region)
@@ -54,7 +65,7 @@ impl Bucket {
             .with_virtual_hosted_style_request(settings.is_virtual_hosted())
             // Not every server has it.
             .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() })
+            .with_retry(RetryConfig { max_retries: QUICK_RETRIES, ..RetryConfig::default() })
             .with_http_connector(transport);
         if let Some(url) = settings.url()? {
             builder = builder.with_endpoint(url);
@@ -67,6 +78,7 @@ impl Bucket {
         Ok(Self {
             with_checksums: build(builder.clone().with_checksum_algorithm(aws::Checksum::SHA256))?,
             avoids_checksums: Arc::new(settings.avoids_checksums().into()),
+            has_answered,
             ..Self::on(build(builder)?, &settings.bucket, directory, settings.timeout)
         })
     }
@@ -77,6 +89,8 @@ impl Bucket {
             store,
             avoids_checksums: Arc::default(),
             is_read_only: false,
+            is_patient: true,
+            has_answered: Arc::default(),
             name: name.to_owned(),
             directory,
             timeout,
@@ -88,6 +102,16 @@ impl Bucket {
     #[must_use]
     pub fn read_only(self) -> Self {
         Self { is_read_only: true, ..self }
+    }
+
+    /// For callers that report a busy bucket within seconds, and try again by themselves.
+    #[must_use]
+    pub fn impatient(self) -> Self {
+        Self { is_patient: false, ..self }
+    }
+
+    pub(crate) fn patient(self) -> Self {
+        Self { is_patient: true, ..self }
     }
 
     /// All changes go through this store.
@@ -110,9 +134,13 @@ impl Bucket {
     /// Returns the ETag.
     async fn put_whole(&self, name: &str, bytes: bytes::Bytes) -> Result<Option<String>, Error> {
         let path = self.path(name);
-        let mut outcome = self.limited(name, self.writer(name)?.put(&path, bytes.clone().into())).await;
+        let put = || async {
+            let writer = self.writer(name)?;
+            self.retried(name, || writer.put(&path, bytes.clone().into())).await
+        };
+        let mut outcome = put().await;
         if outcome.as_ref().is_err_and(|error| self.learn_from(error)) {
-            outcome = self.limited(name, self.writer(name)?.put(&path, bytes.into())).await;
+            outcome = put().await;
         }
         Ok(outcome?.e_tag)
     }
@@ -130,8 +158,32 @@ impl Bucket {
         let location = self.location(name);
         match tokio::time::timeout(self.timeout, work).await {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(explained(location, &error)),
+            Ok(Err(error)) => Err(Error::of_request(location, &error)),
             Err(_) => Err(Error::Timeout { location, limit: self.timeout }),
+        }
+    }
+
+    async fn retried<T, F>(&self, name: &str, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let mut pause = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
+        let mut failing_since = None;
+        loop {
+            let (location, why) = match self.limited(name, attempt()).await {
+                Err(Error::Unavailable { location, why }) => (location, why),
+                outcome => return outcome,
+            };
+
+            let is_late = failing_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE.min(self.timeout);
+            if is_late || !self.is_patient || !self.has_answered.load(Ordering::Relaxed) {
+                return Err(Error::Unavailable { location, why });
+            }
+
+            if pause.failures() == 0 {
+                tracing::warn!(location, why, "the bucket is busy or out of reach; retrying");
+            }
+            pause.wait().await;
         }
     }
 
@@ -150,21 +202,46 @@ impl Bucket {
     /// The objects in the bucket's folder itself, in order.
     pub(crate) fn list(&self) -> BoxFuture<'_, Result<Vec<BucketObject>, Error>> {
         Box::pin(async move {
-            Ok(self.objects(self.limited("", self.store.list_with_delimiter(Some(&self.directory))).await?.objects))
+            Ok(self.objects(self.retried("", || self.store.list_with_delimiter(Some(&self.directory))).await?.objects))
         })
     }
 
     /// All objects below a subfolder, in order.
     pub(crate) fn list_below<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<BucketObject>, Error>> {
         Box::pin(async move {
-            Ok(self.objects(self.limited(directory, self.store.list(Some(&self.path(directory))).try_collect()).await?))
+            let path = self.path(directory);
+            Ok(self.objects(self.retried(directory, || self.store.list(Some(&path)).try_collect()).await?))
+        })
+    }
+
+    /// The objects of a subfolder whose names in it lie between these two, in order. The others cost no request.
+    pub(crate) fn list_between<'a>(
+        &'a self,
+        directory: &'a str,
+        names: &'a Range<String>,
+    ) -> BoxFuture<'a, Result<Vec<BucketObject>, Error>> {
+        Box::pin(async move {
+            let path = self.path(directory);
+            let [start, end] = [&names.start, &names.end].map(|name| self.path(&format!("{directory}/{name}")));
+            let listing = || async {
+                let mut listed = self.store.list_with_offset(Some(&path), &start);
+                let mut found = Vec::new();
+                while let Some(meta) = listed.try_next().await?
+                    && meta.location < end
+                {
+                    found.push(meta);
+                }
+                Ok(found)
+            };
+            Ok(self.objects(self.retried(directory, listing).await?))
         })
     }
 
     /// The names of the folders in a subfolder.
     pub(crate) fn folders_in<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, Error>> {
         Box::pin(async move {
-            let listed = self.limited(directory, self.store.list_with_delimiter(Some(&self.path(directory)))).await?;
+            let path = self.path(directory);
+            let listed = self.retried(directory, || self.store.list_with_delimiter(Some(&path))).await?;
             Ok(listed.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
         })
     }
@@ -173,9 +250,12 @@ impl Bucket {
     pub(crate) fn get_range<'a>(
         &'a self,
         name: &'a str,
-        range: std::ops::Range<u64>,
+        range: Range<u64>,
     ) -> BoxFuture<'a, Result<bytes::Bytes, Error>> {
-        Box::pin(async move { self.limited(name, self.store.get_range(&self.path(name), range)).await })
+        Box::pin(async move {
+            let path = self.path(name);
+            self.retried(name, || self.store.get_range(&path, range.clone())).await
+        })
     }
 
     /// Uploads an object in one request, and relies on the request's checksum instead of reading it back.
@@ -186,7 +266,7 @@ impl Bucket {
     /// The first bytes of an object, at most `limit`.
     pub(crate) fn get_start<'a>(&'a self, name: &'a str, limit: usize) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(async move {
-            let reading = async {
+            let reading = || async {
                 let mut pieces = self.store.get(&self.path(name)).await?.into_stream();
                 let mut start = Vec::new();
                 while start.len() < limit
@@ -197,37 +277,39 @@ impl Bucket {
                 start.truncate(limit);
                 Ok(start)
             };
-            self.limited(name, reading).await
+            self.retried(name, reading).await
         })
     }
 
     /// Downloads an object, and returns only its SHA-256.
     pub(crate) fn hash<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Sha256, Error>> {
         Box::pin(async move {
-            let reading = async {
+            let reading = || async {
                 let pieces = self.store.get(&self.path(name)).await?.into_stream().boxed();
                 pieces.try_fold(Sha256::new(), |hash, piece| std::future::ready(Ok(hash.chain_update(piece)))).await
             };
-            self.limited(name, reading).await
+            self.retried(name, reading).await
         })
     }
 
     pub(crate) fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bytes::Bytes, Error>> {
         Box::pin(async move {
-            let found = self.limited(name, self.store.get(&self.path(name))).await?;
-            if found.meta.size > OBJECT_BYTES_MAX {
-                return Err(Error::Bucket {
-                    location: self.location(name),
-                    why: "it is too large for a backup".to_owned(),
-                });
-            }
-            self.limited(name, found.bytes()).await
+            let reading = || async {
+                let found = self.store.get(&self.path(name)).await?;
+                if found.meta.size > OBJECT_BYTES_MAX { Ok(None) } else { found.bytes().await.map(Some) }
+            };
+            self.retried(name, reading).await?.ok_or_else(|| Error::Damaged {
+                location: self.location(name),
+                why: "it is too large for a backup".to_owned(),
+            })
         })
     }
 
     pub(crate) fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            match self.limited(name, self.writer(name)?.delete(&self.path(name))).await {
+            let writer = self.writer(name)?;
+            let path = self.path(name);
+            match self.retried(name, || writer.delete(&path)).await {
                 Err(Error::NotFound(_)) => Ok(()),
                 outcome => outcome,
             }
@@ -308,22 +390,6 @@ impl<R: AsyncRead + Unpin> UploadParts<R> {
         self.size += part.len() as u64;
         Ok(part)
     }
-}
-
-/// Takes S3's own message, or else the innermost cause. The rest of a response may repeat the request's credentials.
-fn explained(location: String, error: &object_store::Error) -> Error {
-    let mut deepest: &dyn std::error::Error = error;
-    while let Some(next) = deepest.source() {
-        deepest = next;
-    }
-    let text = deepest.to_string();
-    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-    let why = match (element("Code"), error) {
-        (Some("NoSuchKey") | None, object_store::Error::NotFound { .. }) => return Error::NotFound(location),
-        (Some(code), _) => format!("{code}: {}", element("Message").unwrap_or_default()),
-        (None, _) => text.lines().next().unwrap_or_default().chars().take(300).collect(),
-    };
-    Error::Bucket { location, why }
 }
 
 #[cfg(test)]

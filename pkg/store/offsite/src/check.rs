@@ -38,6 +38,10 @@ pub(crate) struct BucketFinding {
     pub seems_ended: bool,
     /// The log has no base that is intact, recent and followed by intact segments.
     pub needs_base: bool,
+    /// A restore would need a recovery key that has been replaced.
+    has_former_key: bool,
+    /// The present recovery keys are not known to open the newest snapshot.
+    pub needs_present_keys: bool,
     /// The revision of the newest intact base.
     pub base: Option<u64>,
     /// In Unix seconds.
@@ -56,7 +60,8 @@ impl BucketFinding {
 
     pub fn problems(&self, bucket: &Bucket) -> Vec<String> {
         let empty = self.is_empty.then(|| format!("{} has no snapshot of this cluster", bucket.location("")));
-        [empty, self.rivalry.clone(), self.damage.clone()]
+        let key = "the new recovery key does not open the newest backup yet. A new backup follows; keep the old key";
+        [empty, self.rivalry.clone(), self.damage.clone(), self.has_former_key.then(|| key.to_owned())]
             .into_iter()
             .flatten()
             .map(|why| format!("{UNSAFE_RESTORE}{why}"))
@@ -117,12 +122,17 @@ impl OffsiteTarget {
             .then(|| "the log archive has a gap, and no snapshot follows it yet".to_owned());
         finding.reached = from_newest.as_ref().ok().copied();
         finding.damage = damage.map(|error| error.to_string()).or(from_newest.err()).or(gap);
+        // A segment names no keys. The leader uploads a base after it has changed them, so that speaks for the log.
+        let base_of_log = base.filter(|_| later.iter().any(|(segment, _)| segment.to > newest.header().revision));
+        finding.has_former_key = base_of_log.into_iter().chain([*newest]).any(|one| self.opens(one) == Some(false));
+        finding.needs_present_keys = finding.has_former_key || self.opens(newest).is_none();
         // The checksum of the last segment may be on its way.
         let lacks_checksums = later.iter().rev().skip(1).any(|(_, stored)| stored.checksum.is_none());
         let age_max = if lacks_checksums { BASE_AGE_MIN } else { BASE_AGE_MAX };
         finding.base = base.map(|base| base.header().revision);
         finding.needs_base = base.is_none_or(|base| {
             base.checksum.is_none()
+                || self.opens(base) != Some(true)
                 || base.header().revision < needed
                 || age(base.header().created.cast_signed()) > age_max
                 || follow(base, &later, &faults).is_err()
@@ -162,11 +172,13 @@ fn judge_lines(survey: &BucketSurvey, cluster: u64, revision: u64) -> BucketFind
     let others: Vec<String> = current.iter().filter(|line| line.id.0 != cluster).map(|line| line.to_string()).collect();
     let id = LineId(cluster);
     let is_dropped = own.is_some_and(|own| own.is_dropped);
-    let remedy = format!("If this cluster is the one to keep, stop the other and run `coracle snapshot choose {id}`");
+    let remedy = format!("If this cluster is the one to keep, stop the other and run `coracle recover --version {id}`");
     let rivalry = match others.join(" and ") {
-        _ if is_dropped => Some(format!("`coracle snapshot choose` has dropped this cluster's line {id}. {remedy}")),
+        _ if is_dropped => {
+            Some(format!("another cluster's backups were chosen instead of those of this one, {id}. {remedy}"))
+        }
         others if others.is_empty() => None,
-        others => Some(format!("besides this cluster's line {id}, the bucket has the second line {others}. {remedy}")),
+        others => Some(format!("besides this cluster, {id}, the bucket has the second cluster {others}. {remedy}")),
     };
     let has_more = own.is_some_and(|own| own.revision < revision);
     let seems_ended = !is_dropped && has_more && current.iter().all(|line| line.id != id);

@@ -1,9 +1,11 @@
+use std::iter::successors;
 use std::time::Duration;
 
 use backup::ArchiveError;
 use jiff::Timestamp;
 
 use crate::line_id::LineId;
+use crate::transport::TemporaryFault;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -11,11 +13,13 @@ pub enum Error {
     Settings(String),
     #[error("{location}: {why}")]
     Bucket { location: String, why: String },
+    #[error("{location}: {why}; the bucket is busy or out of reach: try again")]
+    Unavailable { location: String, why: String },
     #[error("this machine is a rehearsal, so it does not change {0}")]
     ReadOnly(String),
     #[error("{0} does not exist")]
     NotFound(String),
-    #[error("{location}: no answer within {limit:?}")]
+    #[error("{location}: no answer within {limit:?}; try again")]
     Timeout { location: String, limit: Duration },
     #[error("{0} came back from the bucket with other contents")]
     Changed(String),
@@ -31,15 +35,15 @@ pub enum Error {
     Empty(String),
     #[error("{0} has no snapshot from before that time")]
     NoSnapshot(String),
-    #[error("no snapshot of the line {line} can be used: {why}. `coracle snapshot lines` shows other lines for --line")]
+    #[error("no snapshot of the cluster {line} can be used: {why}. `coracle snapshot lines` lists the other clusters")]
     NoIntactSnapshot { line: LineId, why: String },
     #[error(
-        "{location} has the backups of several lines, as after a restore while the cluster went on:\n  {}\n\
-         Give --line ID to use one of them, or run `coracle snapshot choose ID` to settle it for good",
+        "{location} has the backups of several clusters, as after a restore while the original went on:\n  {}\n\
+         Choose one with `coracle recover --version ID`; other commands take --line ID",
         lines.join("\n  ")
     )]
     SeveralLines { location: String, lines: Vec<String> },
-    #[error("{location} has no line {line}; `coracle snapshot lines` lists them")]
+    #[error("{location} has no cluster {line}; `coracle snapshot lines` lists them")]
     NoLine { location: String, line: LineId },
     #[error("{why}; the last time that can be restored is {last:.0}: give --to {last:.0}")]
     Incomplete { why: String, last: Timestamp },
@@ -60,6 +64,26 @@ pub enum Error {
 }
 
 impl Error {
+    /// Takes S3's own message, or else the innermost cause. The rest of a response may repeat the request's credentials.
+    pub(crate) fn of_request(location: String, error: &object_store::Error) -> Self {
+        let causes = || successors(Some(error as &(dyn std::error::Error + 'static)), |&cause| cause.source());
+        let text = causes().last().map(ToString::to_string).unwrap_or_default();
+        let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+        let why = match (element("Code"), error) {
+            (Some("NoSuchKey") | None, object_store::Error::NotFound { .. }) => return Self::NotFound(location),
+            (Some(code), _) => format!("{code}: {}", element("Message").unwrap_or_default()),
+            (None, _) => text.lines().next().unwrap_or_default().chars().take(300).collect(),
+        };
+
+        let is_temporary = causes().any(|cause| cause.is::<TemporaryFault>());
+        if is_temporary { Self::Unavailable { location, why } } else { Self::Bucket { location, why } }
+    }
+
+    /// Whether the same request may succeed later. Such an error says nothing about the backups.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::Unavailable { .. } | Self::Timeout { .. })
+    }
+
     /// The message without the object's location, for a list that already has it.
     pub(crate) fn reason(&self) -> String {
         match self {
@@ -74,8 +98,19 @@ impl Error {
     /// Separates a bucket that does not answer (the outer error) from a fault of one object (the inner one).
     pub(crate) fn of_object<T>(outcome: Result<T, Self>) -> Result<Result<T, Self>, Self> {
         match outcome {
-            Err(error @ Self::Timeout { .. }) => Err(error),
+            Err(error) if error.is_temporary() => Err(error),
             outcome => Ok(outcome),
+        }
+    }
+
+    /// The same for a restore, which loses data if it goes around an object. A refusal, as for an expired token or a
+    /// download cap, is no reason for that. Cold storage is.
+    pub(crate) fn of_download<T>(outcome: Result<T, Self>) -> Result<Result<T, Self>, Self> {
+        match outcome {
+            Err(Self::Bucket { location, why }) if !why.starts_with("InvalidObjectState") => {
+                Err(Self::Bucket { location, why })
+            }
+            outcome => Self::of_object(outcome),
         }
     }
 }

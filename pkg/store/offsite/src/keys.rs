@@ -7,6 +7,7 @@ use std::str::FromStr;
 use age::secrecy::ExposeSecret as _;
 use age::x25519;
 use backup::ArchiveError;
+use sha2::{Digest as _, Sha256};
 
 use crate::Error;
 
@@ -20,6 +21,13 @@ impl FromStr for AgeRecipient {
     fn from_str(text: &str) -> Result<Self, Error> {
         let why = "not a public key of age (age1…); `coracle snapshot keygen` creates one";
         text.parse().map(Self).map_err(|_| Error::Key(why.to_owned()))
+    }
+}
+
+impl AgeRecipient {
+    /// Names the key in the bucket. With the public part itself, whoever can write there could forge a backup.
+    pub fn fingerprint(&self) -> String {
+        hex::encode(&Sha256::digest(self.to_string())[..8])
     }
 }
 

@@ -16,17 +16,20 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod address;
 pub mod archiver;
 mod bucket;
 pub mod check;
 mod checksum;
 mod collector;
 mod error;
+pub mod history;
 mod keys;
 mod line_id;
 pub mod lines;
 pub mod moment;
 mod objects;
+mod probe;
 mod retention;
 pub mod search;
 mod segments;
@@ -40,14 +43,15 @@ pub mod uploader;
 mod verification;
 mod volumes;
 
+pub use address::BucketAddress;
 pub use bucket::Bucket;
 pub use error::Error;
 pub use keys::{AgeRecipient, RecoveryKey};
-pub use settings::{BucketLookup, S3Settings};
+pub use settings::{AMAZON, BucketLookup, S3Settings};
 pub use snapshots::without_ending;
 pub use survey::BucketSurvey;
 pub use upload::OffsiteTarget;
-pub use volumes::VolumeFolder;
+pub use volumes::{PasswordState, VolumeFolder};
 
 #[cfg(test)]
 mod tests;

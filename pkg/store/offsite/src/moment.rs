@@ -81,14 +81,14 @@ impl PointInTimeReader<'_> {
         let line = line.map_or_else(|| lines.at(self.time), |id| lines.named(id))?.id;
         let mut failures = Vec::new();
         for remote in self.survey.snapshots_of(line.0).into_iter().filter(|remote| self.is_early_enough(remote)) {
-            match Error::of_object(self.snapshot(remote).await)? {
+            match Error::of_download(self.snapshot(remote).await)? {
                 Ok(archive) => {
                     let instead = self.bucket.location(&remote.listed.name);
                     findings.problems.extend(failures.iter().map(|error| format!("{error}; using {instead} instead")));
                     return Ok((line, archive));
                 }
                 // An older snapshot may be for this key, but the one that counts is intact.
-                Err(error @ Error::WrongKey(_)) if self.is_as_uploaded(remote).await => return Err(error),
+                Err(error @ Error::WrongKey(_)) if self.is_as_uploaded(remote).await? => return Err(error),
                 Err(error) => failures.push(error),
             }
         }
@@ -111,8 +111,8 @@ impl PointInTimeReader<'_> {
         Ok(archive)
     }
 
-    async fn is_as_uploaded(&self, remote: &RemoteSnapshot) -> bool {
-        remote.checksum.is_some() && self.bucket.verify_snapshot(remote, true).await.is_ok()
+    async fn is_as_uploaded(&self, remote: &RemoteSnapshot) -> Result<bool, Error> {
+        Ok(remote.checksum.is_some() && Error::of_download(self.bucket.verify_snapshot(remote, true).await)?.is_ok())
     }
 
     /// A snapshot without a description may have had newer data than the base, which was saved at `base_time`.
@@ -145,7 +145,7 @@ impl PointInTimeReader<'_> {
             && replay.needs(segment.from)
         {
             let location = self.bucket.location(&segment.name(line.0));
-            match Error::of_object(encrypted)?
+            match Error::of_download(encrypted)?
                 .and_then(|bytes| self.key.open(location, &bytes, |plain| segment::read(plain)))
             {
                 Ok(steps) => applied = replay.apply(steps),

@@ -33,6 +33,9 @@ pub(crate) struct SnapshotDescription {
     /// The server belonged to another cluster by the time of the upload, so this is no sign that the snapshot's went on.
     #[serde(default)]
     pub late: bool,
+    /// The fingerprints of the recovery keys that open it. Version 0.4.0 wrote none.
+    #[serde(default)]
+    pub keys: Option<Vec<String>>,
 }
 
 /// Results of downloads. Each holds only while the listing shows the object unchanged.

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::check::age;
 use crate::snapshots::{PARALLEL, RemoteSnapshot};
-use crate::{Bucket, BucketSurvey, Error};
+use crate::{Bucket, BucketSurvey, Error, segments};
 
 const PROBATION: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -99,8 +99,13 @@ impl Bucket {
 
     async fn delete_segments(&self, survey: &BucketSurvey, cluster: u64, up_to: u64) -> Result<(), Error> {
         let mut deletions = Vec::new();
-        for (id, log) in survey.prunable_by(cluster).into_iter().filter_map(|id| Some((id, survey.logs.get(&id)?))) {
-            for (segment, stored) in log.iter().filter(|(segment, _)| segment.to <= up_to) {
+        for id in survey.prunable_by(cluster) {
+            if !survey.has_log(id) {
+                continue;
+            }
+
+            let log = segments::list_range(self, id, 0..up_to.saturating_add(1)).await?;
+            for (segment, stored) in log.into_iter().filter(|(segment, _)| segment.to <= up_to) {
                 deletions.push(async move {
                     if let Some(checksum) = &stored.checksum {
                         self.delete(&segment.checksum_name(id, checksum)).await?;

@@ -35,7 +35,7 @@ impl StateSearch<'_> {
             for cluster in [line.id.0].into_iter().chain(line.earlier.iter().copied()) {
                 let mut searched_from = u64::MAX;
                 for remote in self.survey.snapshots_of(cluster) {
-                    let base = match Error::of_object(self.bucket.fetch(&remote.listed.name, self.key).await)? {
+                    let base = match Error::of_download(self.bucket.fetch(&remote.listed.name, self.key).await)? {
                         Ok(base) => base,
                         Err(error @ Error::WrongKey(_)) if !has_opened_one => return Err(error),
                         Err(error) => {
@@ -73,7 +73,7 @@ impl StateSearch<'_> {
         let mut downloads = pin!(stream::iter(names).map(download).buffered(PARALLEL));
         let mut replay = LogReplay::new(base, None);
         while let Some((location, encrypted)) = downloads.next().await {
-            let opened = Error::of_object(encrypted)?
+            let opened = Error::of_download(encrypted)?
                 .and_then(|bytes| self.key.open(location, &bytes, |plain| segment::read(plain)));
             problems.extend(opened.as_ref().err().map(Error::to_string));
 

@@ -3,7 +3,11 @@
 //! A checksum is the name of an empty object, so one listing returns a thousand of them. It also shows that a segment
 //! is missing at the end of the archive. Version 0.2.0 wrote none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use futures::future::try_join;
+use sorting::CollectTree as _;
 
 use crate::checksum::Checksum;
 use crate::objects::BucketObject;
@@ -58,22 +62,56 @@ pub(crate) struct StoredSegment {
 /// The segments of one cluster, in order.
 pub(crate) type Log = BTreeMap<LogSegment, StoredSegment>;
 
-/// The logs of all clusters.
-pub(crate) async fn list_all(bucket: &Bucket) -> Result<BTreeMap<u64, Log>, Error> {
-    // A checksum is written after its segment, so this order shows no new segment as missing.
-    let checksums = bucket.list_below(CHECKSUMS).await?;
-    let mut logs = BTreeMap::<u64, Log>::new();
-    for object in bucket.list_below(LOG).await? {
-        if let Some((cluster, segment, "age")) = LogSegment::parse(LOG, &object.name) {
-            logs.entry(cluster).or_default().entry(segment).or_default().object = Some(object);
-        }
-    }
-    for (cluster, segment, ending) in checksums.iter().filter_map(|object| LogSegment::parse(CHECKSUMS, &object.name)) {
+/// The clusters that have a folder of segments or of checksums.
+pub(crate) async fn clusters(bucket: &Bucket) -> Result<BTreeSet<u64>, Error> {
+    let (logs, checksums) = try_join(bucket.folders_in(LOG), bucket.folders_in(CHECKSUMS)).await?;
+    Ok(logs.iter().chain(&checksums).filter_map(|name| u64::from_str_radix(name, 16).ok()).collect_tree())
+}
+
+/// The segments that begin at one of these revisions.
+pub(crate) async fn list_range(bucket: &Bucket, cluster: u64, revisions: Range<u64>) -> Result<Log, Error> {
+    let names = format!("{:020}", revisions.start)..format!("{:020}", revisions.end);
+    let [of_segments, of_checksums] = [LOG, CHECKSUMS].map(|directory| format!("{directory}/{cluster:016x}"));
+    let (objects, checksums) =
+        try_join(bucket.list_between(&of_segments, &names), bucket.list_between(&of_checksums, &names)).await?;
+
+    let mut log = Log::new();
+    add_objects(&mut log, objects);
+    for (_, segment, ending) in checksums.iter().filter_map(|object| LogSegment::parse(CHECKSUMS, &object.name)) {
         if let Some(checksum) = Checksum::parse(ending) {
-            logs.entry(cluster).or_default().entry(segment).or_default().checksum = Some(checksum);
+            log.entry(segment).or_default().checksum = Some(checksum);
         }
     }
-    Ok(logs)
+
+    // A segment and its checksum may both have arrived between the ends of the two listings.
+    if let Some(from) = log.iter().find(|(_, stored)| stored.object.is_none()).map(|(segment, _)| segment.from) {
+        add_objects(&mut log, bucket.list_between(&of_segments, &(format!("{from:020}")..names.end)).await?);
+    }
+    Ok(log)
+}
+
+fn add_objects(log: &mut Log, objects: Vec<BucketObject>) {
+    for object in objects {
+        if let Some((_, segment, "age")) = LogSegment::parse(LOG, &object.name) {
+            log.entry(segment).or_default().object = Some(object);
+        }
+    }
+}
+
+/// The segments with the changes after a revision, and a few before them.
+pub(crate) async fn list_since(bucket: &Bucket, cluster: u64, revision: u64) -> Result<Log, Error> {
+    let mut log = Log::new();
+    let mut end = u64::MAX;
+    // A listing only goes forward, and the segment that has this revision may have begun much earlier.
+    for distance in [1 << 8, 1 << 12, 1 << 16, u64::MAX] {
+        let start = revision.saturating_sub(distance);
+        log.extend(list_range(bucket, cluster, start..end).await?);
+        if start == 0 || log.keys().next().is_some_and(|first| first.from <= revision) {
+            break;
+        }
+        end = start;
+    }
+    Ok(log)
 }
 
 /// The segments of a cluster that exist, in order.

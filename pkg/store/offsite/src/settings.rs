@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::Error;
 
-const AMAZON: &str = "s3.amazonaws.com";
+pub const AMAZON: &str = "s3.amazonaws.com";
 /// This provider refuses a bucket's name in the path.
 const ALIBABA: &str = ".aliyuncs.com";
 /// R2 has no Object Lock, and its support for checksums differs between objects and parts.

@@ -27,6 +27,7 @@ pub(crate) struct RemoteSnapshot {
     pub listed: ListedSnapshot,
     pub checksum: Option<Checksum>,
     pub is_late: bool,
+    pub keys: Option<Vec<String>>,
     pub data: Option<BucketObject>,
     /// When the bucket got the description, in Unix milliseconds.
     pub described: Option<i64>,
@@ -101,9 +102,9 @@ impl Bucket {
             None => Err(Error::NotFound(name.clone())),
         };
         let why = match description {
-            Ok(SnapshotDescription { listed, checksum, late }) => {
+            Ok(SnapshotDescription { listed, checksum, late, keys }) => {
                 let listed = ListedSnapshot { name, problem: None, ..listed };
-                return Ok(Some(RemoteSnapshot { listed, checksum, is_late: late, data, described }));
+                return Ok(Some(RemoteSnapshot { listed, checksum, is_late: late, keys, data, described }));
             }
             Err(_) if data.is_none() => return Ok(None),
             Err(Error::NotFound(_)) if json.is_some() => return Ok(None),
@@ -115,7 +116,7 @@ impl Bucket {
         let header = SnapshotHeader { created: time_of(&name).unwrap_or(0), ..SnapshotHeader::default() };
         let listed =
             ListedSnapshot { name, size: data.as_ref().map_or(0, |data| data.size), header, problem: Some(why) };
-        Ok(Some(RemoteSnapshot { listed, checksum: None, is_late: false, data, described }))
+        Ok(Some(RemoteSnapshot { listed, checksum: None, is_late: false, keys: None, data, described }))
     }
 
     async fn remembered_description(&self, object: &BucketObject) -> Result<SnapshotDescription, Error> {

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use backup::SnapshotHeader;
 use backup::lineage::ReplacedCluster;
 use futures::future::BoxFuture;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use sorting::Sort as _;
 
 use crate::lines::{BackupEntry, BackupLines, LineId};
 use crate::segments::{self, Log};
-use crate::snapshots::RemoteSnapshot;
+use crate::snapshots::{PARALLEL, RemoteSnapshot};
 use crate::{Bucket, Error, RecoveryKey};
 
 const CHOICE: &str = "lines.json";
@@ -32,16 +33,26 @@ pub struct BucketSurvey {
 }
 
 impl Bucket {
-    /// Needs three listings, and each description once in the life of this process.
+    /// Lists each log only from its newest base, so its cost does not grow with the retention. Reads each description
+    /// once in the life of this process.
     pub async fn survey(&self) -> Result<BucketSurvey, Error> {
-        self.survey_with(None).await
+        self.survey_from(None, newest_base).await
     }
 
-    /// With the key, a snapshot whose description is lost is known by its own header.
+    /// Lists the whole logs. With the key, a snapshot whose description is lost is known by its own header.
     pub fn survey_with<'a>(&'a self, key: Option<&'a RecoveryKey>) -> BoxFuture<'a, Result<BucketSurvey, Error>> {
+        self.survey_from(key, |_, _| 0)
+    }
+
+    /// `log_start` gives the revision from which the log of a cluster is listed.
+    fn survey_from<'a>(
+        &'a self,
+        key: Option<&'a RecoveryKey>,
+        log_start: fn(&[RemoteSnapshot], u64) -> u64,
+    ) -> BoxFuture<'a, Result<BucketSurvey, Error>> {
         Box::pin(async move {
             // A line uploads a snapshot before its first segment, so this order shows no new line as one without snapshots.
-            let logs = segments::list_all(self).await?;
+            let clusters = segments::clusters(self).await?;
             let objects = self.list().await?;
             let mut snapshots = self.remotes(&objects).await?;
             for remote in snapshots.iter_mut().filter(|remote| remote.listed.problem.is_some()) {
@@ -50,6 +61,15 @@ impl Bucket {
                     remote.listed.header = header;
                 }
             }
+
+            let mut listings = Vec::new();
+            for cluster in clusters {
+                let listing = segments::list_since(self, cluster, log_start(&snapshots, cluster));
+                listings.push(async move { listing.await.map(|log| (cluster, log)) });
+            }
+            let mut logs: BTreeMap<u64, Log> = stream::iter(listings).buffered(PARALLEL).try_collect().await?;
+            logs.retain(|_, log| !log.is_empty());
+
             let choice = match objects.iter().any(|object| object.name == CHOICE) {
                 true => Error::of_object(self.choice().await)?,
                 false => Ok(LineChoice::default()),
@@ -74,6 +94,12 @@ impl Bucket {
         self.put(CHOICE, &serde_json::to_vec(&choice).map_err(std::io::Error::from)?).await?;
         Ok(lines)
     }
+}
+
+/// The revision of a cluster's newest base, or else of its newest snapshot.
+fn newest_base(snapshots: &[RemoteSnapshot], cluster: u64) -> u64 {
+    let own = snapshots.iter().filter(|one| one.header().cluster == Some(cluster));
+    own.map(|one| (one.is_base(), one.header().revision)).max().map_or(0, |(_, revision)| revision)
 }
 
 fn traces<'a>(snapshots: &'a [RemoteSnapshot], logs: &BTreeMap<u64, Log>) -> BTreeMap<u64, Vec<BackupEntry<'a>>> {

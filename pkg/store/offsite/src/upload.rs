@@ -12,6 +12,7 @@ use component_base::task::spawn_blocking;
 use crate::keys::{self, AgeRecipient};
 use crate::objects::SnapshotDescription;
 use crate::signals::UploadSignals;
+use crate::snapshots::RemoteSnapshot;
 use crate::{Bucket, BucketSurvey, Error};
 
 /// How many names a snapshot tries.
@@ -29,7 +30,13 @@ pub struct OffsiteTarget {
 
 impl OffsiteTarget {
     pub fn new(bucket: Bucket, recipients: Arc<[AgeRecipient]>) -> Self {
-        Self { bucket, recipients, signals: Arc::default(), uploading: Arc::default() }
+        Self { bucket: bucket.impatient(), recipients, signals: Arc::default(), uploading: Arc::default() }
+    }
+
+    /// Whether each of the present recovery keys opens a snapshot. `None` if its description does not say.
+    pub(crate) fn opens(&self, remote: &RemoteSnapshot) -> Option<bool> {
+        let keys = remote.keys.as_ref()?;
+        Some(self.recipients.iter().all(|recipient| keys.contains(&recipient.fingerprint())))
     }
 
     /// Encrypts and uploads a snapshot of this server, unless the bucket has it. Returns its name there.
@@ -52,7 +59,8 @@ impl OffsiteTarget {
                 header = SnapshotHeader { earlier: lineage.earlier, start: lineage.start, ..header };
             }
             let listed = ListedSnapshot { name: name.clone(), header, ..snapshot.clone() };
-            let text = serde_json::to_vec(&SnapshotDescription { listed, checksum: Some(checksum), late });
+            let keys = Some(self.recipients.iter().map(AgeRecipient::fingerprint).collect());
+            let text = serde_json::to_vec(&SnapshotDescription { listed, checksum: Some(checksum), late, keys });
             self.bucket.put(&format!("{name}.json"), &text.map_err(io::Error::from)?).await?;
             tracing::info!(location = self.bucket.location(&name), "uploaded a snapshot");
         }
@@ -75,7 +83,8 @@ impl OffsiteTarget {
             let own: Vec<_> = objects.iter().filter(|one| crate::without_ending(&one.name) == name).cloned().collect();
             for remote in self.bucket.remotes(&own).await? {
                 if identity(remote.header()) == identity(&snapshot.header)
-                    && self.bucket.verify_snapshot(&remote, false).await.is_ok()
+                    && self.opens(&remote) != Some(false)
+                    && Error::of_object(self.bucket.verify_snapshot(&remote, false).await)?.is_ok()
                 {
                     return Ok((name, true));
                 }

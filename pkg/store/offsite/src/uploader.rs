@@ -193,6 +193,7 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
         let is_needed = match self.log_retention {
             // A base from before the archiver's start would not lead to its first segment.
             Some(_) if is_leader && self.offsite.signals.needed_base().is_none() => return Ok(false),
+            _ if is_leader && pacing.last.needs_present_keys => true,
             Some(_) => pacing.last.needs_snapshot() || (is_leader && pacing.last.needs_base),
             None => pacing.last.needs_snapshot() && (self.is_scheduled || !pacing.last.is_empty),
         };

@@ -11,6 +11,17 @@ use crate::{Bucket, Error, OffsiteTarget};
 
 const FOLDER: &str = "volumes";
 const PASSWORD: &str = "password.age";
+/// Names the recipients for which all passwords are encrypted.
+const RECIPIENTS: &str = "recipients";
+
+/// Whether the present recovery keys open the passwords of the repositories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PasswordState {
+    Current,
+    Outdated,
+    /// Version 0.4.0 has not noted it.
+    Unknown,
+}
 
 /// Paths begin with the name of a repository.
 #[derive(Clone)]
@@ -25,7 +36,7 @@ fn inside(path: &str) -> String {
 
 impl From<OffsiteTarget> for VolumeFolder {
     fn from(target: OffsiteTarget) -> Self {
-        Self { bucket: target.bucket, recipients: target.recipients }
+        Self { bucket: target.bucket.patient(), recipients: target.recipients }
     }
 }
 
@@ -78,6 +89,32 @@ impl VolumeFolder {
 
     pub async fn delete(&self, path: &str) -> Result<(), Error> {
         self.bucket.delete(&inside(path)).await
+    }
+
+    /// Names the recipients, in whatever order they were given.
+    pub fn fingerprint(&self) -> String {
+        let mut all: Vec<String> = self.recipients.iter().map(AgeRecipient::fingerprint).collect();
+        sorting::Sort::sort_stable(&mut all[..]);
+        all.join(" ")
+    }
+
+    /// A folder that cannot write passwords has none to renew.
+    pub async fn password_state(&self) -> Result<PasswordState, Error> {
+        if self.recipients.is_empty() || self.bucket.is_read_only {
+            return Ok(PasswordState::Current);
+        }
+
+        match self.get(RECIPIENTS, None).await {
+            Ok(noted) if noted == self.fingerprint() => Ok(PasswordState::Current),
+            Ok(_) => Ok(PasswordState::Outdated),
+            Err(Error::NotFound(_)) => Ok(PasswordState::Unknown),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub async fn mark_passwords(&self, state: PasswordState) -> Result<(), Error> {
+        let text = if state == PasswordState::Current { self.fingerprint() } else { "changing".to_owned() };
+        self.put(RECIPIENTS, text.into()).await
     }
 
     pub async fn has_password(&self, repository: &str) -> Result<bool, Error> {

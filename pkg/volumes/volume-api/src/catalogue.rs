@@ -5,19 +5,32 @@ use client::ObjectKey;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 
+use crate::counter::CopyCounter;
 use crate::files::RepositoryName;
 use crate::job::JobError;
 pub use crate::lines::BackupOrigin;
+use crate::lines::ClusterLine;
 use crate::record::BackupDescription;
 
 #[derive(Clone, Debug)]
 pub struct BackupEntry {
     pub repository: RepositoryName,
+    /// As restic shows it.
+    pub id: String,
+    /// Names the instant within the repository. [`Self::counter`] orders backups.
     pub time: Timestamp,
+    pub bytes: u64,
+    pub line: Option<ClusterLine>,
     pub origin: BackupOrigin,
     /// A check has found that some of its data is lost.
     pub is_damaged: bool,
     pub description: BackupDescription,
+}
+
+impl BackupEntry {
+    pub fn counter(&self) -> CopyCounter {
+        self.description.counter.unwrap_or(CopyCounter::at(self.time))
+    }
 }
 
 #[derive(Clone, Debug, Default)]

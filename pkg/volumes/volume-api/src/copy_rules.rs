@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
-use crate::record::{Beginning, DataFault};
+use crate::record::{Beginning, CopyState, DataFault};
 use crate::volume::{BACKUP_CHOICE, LocalVolume};
 
 /// Why no copy of a bound volume may begin.
@@ -34,6 +34,12 @@ impl CopyObstacle {
         ];
         obstacles.into_iter().find_map(|(applies, obstacle)| applies.then_some(obstacle))
     }
+}
+
+/// Whether the bucket or the recovery key has changed since the last backup. The next one is then due at once, and the
+/// status fails until it exists. Version 0.4.0 has noted no destination.
+pub fn has_stale_destination(state: &CopyState, current: &str) -> bool {
+    state.last.is_some() && state.destination.as_deref().is_some_and(|last| last != current)
 }
 
 pub fn backup_choice(claim: &PersistentVolumeClaim) -> Option<&str> {

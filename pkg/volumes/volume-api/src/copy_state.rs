@@ -5,6 +5,7 @@ use std::ops::Not;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::counter::{CopyCounter, is_in_future};
 use crate::job::CopyMethod;
 
 /// Backups, or standby copies.
@@ -27,16 +28,31 @@ pub struct CopyState {
     /// A person wants the next backup to read all stored data back.
     #[serde(skip_serializing_if = "Not::not")]
     pub reads_all: bool,
+    /// Names the bucket and the recovery keys of the last backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destination: Option<String>,
+    /// The settings have others by now.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub has_old_destination: bool,
+    /// The destination for which a released volume needs no further backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub finished_for: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CompleteCopy {
-    /// The copy has every write that ended before this time, by the clock of the volume's node.
+    /// The copy has every write that ended before this time.
     pub time: Timestamp,
+    /// For a backup, the volume's counter at its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub counter: Option<CopyCounter>,
     pub method: CopyMethod,
     pub pause_millis: u64,
     pub bytes: u64,
+    /// The ID of the snapshot's file in the repository.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub file: String,
     /// The node of a standby copy.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
@@ -53,7 +69,19 @@ pub struct CopyFailure {
     pub message: String,
 }
 
+impl CompleteCopy {
+    pub fn counter(&self) -> CopyCounter {
+        self.counter.unwrap_or(CopyCounter::at(self.time))
+    }
+}
+
 impl CopyState {
+    /// The instant of the last copy. If its node's clock was wrong, the start of the attempt stands in.
+    pub fn last_time(&self, now: Timestamp) -> Option<Timestamp> {
+        let time = self.last.as_ref()?.time;
+        Some(self.attempted.filter(|begun| time < *begun || is_in_future(time, now)).unwrap_or(time))
+    }
+
     pub fn succeed(&mut self, attempted: Timestamp, copy: CompleteCopy) {
         self.attempted = Some(attempted);
         self.last = Some(copy);

@@ -1,6 +1,7 @@
 //! The conditions and problems that follow from the comparison of a volume with the disks and with earlier backups.
 
 use apimachinery::time::format;
+use client::ObjectKey;
 use jiff::Timestamp;
 
 use crate::record::{Beginning, DataFault};
@@ -16,12 +17,33 @@ fn arguments(volume: &LocalVolume) -> String {
     format!("-n {} {}", volume.claim.namespace, volume.claim.name)
 }
 
+pub fn list_command(claim: &ObjectKey) -> String {
+    format!("coracle backup ls -n {} {}", claim.namespace, claim.name)
+}
+
+pub fn restore_command(claim: &ObjectKey, id: &str) -> String {
+    format!("coracle recover -n {} pvc/{} --version {id}", claim.namespace, claim.name)
+}
+
+/// The remedy wherever a person has to choose.
+pub fn choice(claim: &ObjectKey) -> String {
+    format!("`{}` lists its versions, and `{}` takes one", list_command(claim), restore_command(claim, "ID"))
+}
+
 fn list<'a>(nodes: impl Iterator<Item = &'a String>) -> String {
     nodes.map(String::as_str).collect::<Vec<_>>().join(" and ")
 }
 
 /// The reason and the text of the record's fault.
 pub fn fault(volume: &LocalVolume) -> Option<(&'static str, String)> {
+    if let Some(granted) = &volume.record.granted {
+        let command = restore_command(&volume.claim, &granted.id);
+        return Some((
+            "AwaitsRestore",
+            format!("it waits for its backup; if no restore is under way, run `{command}`"),
+        ));
+    }
+
     let node = &volume.node;
     Some(match volume.record.fault.as_ref()? {
         DataFault::Missing => {
@@ -30,8 +52,9 @@ pub fn fault(volume: &LocalVolume) -> Option<(&'static str, String)> {
         DataFault::Doubled(rivals) => {
             let nodes = list([node].into_iter().chain(rivals.iter().filter(|rival| *rival != node)));
             let text = format!(
-                "it has two versions, in {} on {nodes}; take one with `coracle volume choose {} --node NODE`",
+                "it has two versions, in {} on {nodes}; {}, as does `coracle volume choose {} --node NODE`",
                 volume.path,
+                choice(&volume.claim),
                 arguments(volume)
             );
             ("VolumeHasTwoVersions", text)
@@ -64,13 +87,14 @@ fn doubt(volume: &LocalVolume) -> Option<(&'static str, String)> {
 
 /// The text for a claim that began empty, although an earlier claim of its name has a backup.
 pub fn earlier_backup(volume: &LocalVolume) -> Option<String> {
-    let Beginning::Blank { volume: earlier, time } = &volume.record.beginning else { return None };
+    let Beginning::Blank { time, .. } = &volume.record.beginning else { return None };
     let backup =
         if *time == Timestamp::UNIX_EPOCH { "that does not open".to_owned() } else { format!("of {}", format(*time)) };
     let claim = arguments(volume);
     Some(format!(
-        "it began empty, and an earlier claim of this name has a backup {backup}; take that with \
-         `coracle volume restore {claim} --replace --from-volume {earlier}`, or run `coracle volume acknowledge {claim}`"
+        "it began empty, and an earlier claim of this name has a backup {backup}; {}; \
+         `coracle volume acknowledge {claim}` keeps the claim as it is",
+        choice(&volume.claim)
     ))
 }
 

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use client::ObjectKey;
 use serde::{Deserialize, Serialize};
 
+use crate::room::MeasuredDisk;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FileKind {
     Config,
@@ -86,6 +88,9 @@ pub fn is_id(name: &str) -> bool {
 pub struct FileReply {
     /// For a list: IDs and sizes.
     pub files: Vec<(String, u64)>,
+    /// For a list of a directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<MeasuredDisk>,
     /// For a read. It travels beside the JSON.
     #[serde(skip)]
     pub contents: Bytes,
@@ -93,7 +98,7 @@ pub struct FileReply {
 
 impl From<Bytes> for FileReply {
     fn from(contents: Bytes) -> Self {
-        Self { files: Vec::new(), contents }
+        Self { contents, ..Self::default() }
     }
 }
 
@@ -103,6 +108,9 @@ pub enum FileError {
     NotFound(String),
     #[error("{0}")]
     Failed(String),
+    /// The bucket is busy or out of reach. No worker gets this reply: its job ends, and is repeated.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 pub type FileResult = Result<FileReply, FileError>;

@@ -18,10 +18,10 @@ pub enum MountRefusal {
     FoundMissing,
     #[error("the cluster was restored, and has not yet compared this directory with those of the other nodes")]
     Unconfirmed,
-    #[error(
-        "the directory has the data of epoch {found}, but the volume is at epoch {wanted}; see `coracle volume ls`"
-    )]
-    OtherEpoch { found: u64, wanted: u64 },
+    #[error("the cluster was restored, and has not found the volume's data in {0}; `coracle recover` brings it back")]
+    NotFoundAgain(String),
+    #[error("the directory has another version of the data than the volume; see `coracle status`")]
+    OtherEpoch,
 }
 
 /// Even the next container of a running pod needs this.
@@ -31,6 +31,20 @@ pub fn check_presence<'a>(volume: &LocalVolume, held: Option<&'a HeldData>) -> R
         return Err(MountRefusal::Blank(volume.path.clone()));
     }
     Ok(held)
+}
+
+/// Pods wait for a hand-written volume only during a restore of it, and after one of the cluster.
+pub fn check_hand_written(volume: &LocalVolume, cluster: Option<&str>) -> Result<(), MountRefusal> {
+    let record = &volume.record;
+    if volume.operation().is_some() && (volume.is_closed() || record.fault.is_some()) {
+        Err(MountRefusal::AwaitsRestore)
+    } else if record.put_back.is_some() {
+        Err(MountRefusal::AwaitsPutBack)
+    } else if !record.is_excluded && cluster.is_some_and(|cluster| !volume.is_confirmed_by(cluster)) {
+        Err(MountRefusal::NotFoundAgain(volume.path.clone()))
+    } else {
+        Ok(())
+    }
 }
 
 /// `held` is the directory on `node`. `cluster` is `None` after a boot without a server.
@@ -53,7 +67,7 @@ pub fn check_new_mount(
         let wanted = record.version.as_ref().map_or(found, |version| version.epoch);
         let belongs_here = volume.node == node && !volume.is_closed();
         if found < wanted || found > wanted && !belongs_here {
-            return Err(MountRefusal::OtherEpoch { found, wanted });
+            return Err(MountRefusal::OtherEpoch);
         }
         if cluster.is_some_and(|cluster| cluster != stamp.version.cluster) {
             return Err(MountRefusal::Unconfirmed);
@@ -74,7 +88,7 @@ mod tests {
     fn a_pod_gets_only_the_data_that_the_cluster_expects() {
         let directory = |version: Option<DataVersion>, is_empty| {
             let stamp = version.map(|version| DataStamp { version, ..DataStamp::default() });
-            Some(HeldData { location: Default::default(), role: DataRole::Live, stamp, is_empty })
+            Some(HeldData { location: Default::default(), role: DataRole::Live, stamp, is_empty, born: None })
         };
         let stamped = |cluster, epoch| directory(Some(DataVersion::after([], cluster, epoch)), true);
         let second = || json!({"version": {"cluster": "c", "epoch": 2}});

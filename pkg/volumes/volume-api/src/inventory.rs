@@ -39,6 +39,9 @@ pub struct HeldData {
     /// `None` for a directory of version 0.3.0, and for one that a person has put there.
     pub stamp: Option<DataStamp>,
     pub is_empty: bool,
+    /// When the directory of a hand-written volume was created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub born: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -31,6 +32,8 @@ pub struct Job {
     pub limits: CopyLimits,
     /// The ID of the server's cluster. Version 0.3.0 sends none.
     pub cluster: Option<String>,
+    /// The server's clock. Version 0.4.0 sends none.
+    pub now: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -210,6 +213,8 @@ pub struct JobOutcome {
     pub bytes: Vec<u64>,
     /// When the directory of each saved volume was created.
     pub born: Vec<Option<Timestamp>>,
+    /// The ID of each saved volume's snapshot file.
+    pub files: Vec<String>,
     /// Damage that the job has found, and failures that do not affect its copy.
     pub warnings: Vec<String>,
 }
@@ -270,4 +275,7 @@ pub enum JobError {
 pub trait JobTransport: Send + Sync {
     /// Dropping the future ends the job.
     async fn run(&self, dispatch: JobDispatch, progress: watch::Sender<Progress>) -> Result<JobOutcome, JobError>;
+
+    /// Lets the present recovery key open the passwords of all repositories. `keys` is the Secret of [`crate::keys`].
+    async fn renew_passwords(&self, keys: &Secret) -> Result<(), JobError>;
 }

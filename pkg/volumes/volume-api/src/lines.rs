@@ -3,6 +3,7 @@
 //! Each restore of the store begins a line, and all lines of a volume write to one repository. So each backup has a label
 //! with its line's descent. The labels suffice without a bucket; a bucket adds the states that its snapshots show.
 
+use std::cmp::{max_by_key, min_by_key};
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::json;
@@ -10,6 +11,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sorting::CollectTree as _;
+
+use crate::counter::CopyCounter;
 
 /// A copy of a cluster looks like its successor until the original writes again.
 const PROBATION: SignedDuration = SignedDuration::from_hours(24);
@@ -53,7 +56,7 @@ impl ClusterLine {
         [&self.id].into_iter().chain(&self.earlier)
     }
 
-    fn includes(&self, id: &str) -> bool {
+    pub fn includes(&self, id: &str) -> bool {
         self.ids().any(|own| own == id)
     }
 }
@@ -64,6 +67,7 @@ impl ClusterLine {
 pub struct BackupLabel {
     pub line: ClusterLine,
     pub epoch: u64,
+    pub counter: Option<CopyCounter>,
     pub is_requested: bool,
 }
 
@@ -73,11 +77,13 @@ impl BackupLabel {
         json::from_value(json::from_str::<Value>(description).ok()?.get(LABEL)?).ok()
     }
 
-    /// Returns the description with a label. The epoch is that of the description's version.
+    /// Returns the description with a label. The epoch and the counter are those of the description.
     pub fn attach(description: &str, line: &ClusterLine, is_requested: bool) -> serde_json::Result<String> {
         let mut fields: Map<String, Value> = json::from_str(description)?;
         let epoch = fields.get("version").and_then(|version| version["epoch"].as_u64()).unwrap_or(0);
-        fields.insert(LABEL.to_owned(), serde_json::to_value(Self { line: line.clone(), epoch, is_requested })?);
+        let counter = fields.get("counter").and_then(|counter| json::from_value(counter).ok());
+        let label = Self { line: line.clone(), epoch, counter, is_requested };
+        fields.insert(LABEL.to_owned(), serde_json::to_value(label)?);
         serde_json::to_string(&fields)
     }
 
@@ -100,6 +106,10 @@ pub struct DatedBackup {
 }
 
 impl DatedBackup {
+    pub fn counter(&self) -> CopyCounter {
+        self.label.as_ref().and_then(|label| label.counter).unwrap_or(CopyCounter::at(self.time))
+    }
+
     pub fn line(&self) -> Option<&ClusterLine> {
         self.label.as_ref().map(|label| &label.line)
     }
@@ -119,7 +129,7 @@ pub struct LineView {
 }
 
 /// The first and the last backup of each line.
-type LineSpans<'a> = BTreeMap<&'a String, (Timestamp, Timestamp)>;
+type LineSpans<'a> = BTreeMap<&'a String, (&'a DatedBackup, &'a DatedBackup)>;
 
 impl LineView {
     /// Returns the origin of each of a claim's backups.
@@ -127,15 +137,15 @@ impl LineView {
         let mut spans = LineSpans::new();
         for backup in backups {
             let Some(line) = backup.line() else { continue };
-            let span = spans.entry(&line.id).or_insert((backup.time, backup.time));
-            *span = (span.0.min(backup.time), span.1.max(backup.time));
+            let span = spans.entry(&line.id).or_insert((backup, backup));
+            *span = (min_by_key(span.0, backup, |it| it.counter()), max_by_key(span.1, backup, |it| it.counter()));
         }
 
-        let origin = |it: &DatedBackup| it.line().map_or(BackupOrigin::Own, |line| self.origin(line, it.time, &spans));
+        let origin = |it: &DatedBackup| it.line().map_or(BackupOrigin::Own, |line| self.origin(line, it, &spans));
         backups.iter().map(origin).collect()
     }
 
-    fn origin(&self, line: &ClusterLine, time: Timestamp, spans: &LineSpans<'_>) -> BackupOrigin {
+    fn origin(&self, line: &ClusterLine, backup: &DatedBackup, spans: &LineSpans<'_>) -> BackupOrigin {
         let is_aside = self.dropped.contains(&line.id) || self.is_branch(line, spans);
         if is_aside && !self.own.includes(&line.id) {
             return BackupOrigin::Dropped;
@@ -144,31 +154,30 @@ impl LineView {
             return BackupOrigin::Foreign;
         }
 
-        match self.replaced_at(line, spans) {
-            Some(end) if time > end => BackupOrigin::Dropped,
-            _ => BackupOrigin::Own,
-        }
+        if self.was_replaced(line, backup, spans) { BackupOrigin::Dropped } else { BackupOrigin::Own }
     }
 
     /// Whether an ancestor of the line went on beside it, and no person has dropped that ancestor.
     fn is_branch(&self, line: &ClusterLine, spans: &LineSpans<'_>) -> bool {
-        let began = line.began.or(spans.get(&line.id).map(|span| span.0));
-        let went_on = |id: &String| !self.dropped.contains(id) && spans.get(id).map(|span| span.1) > began;
+        let is_beside = |last: &DatedBackup, first: &DatedBackup| {
+            last.counter() >= first.counter()
+                || line.began.is_some_and(|began| began < last.time && last.time < first.time)
+        };
+        let went_on = |id: &String| {
+            !self.dropped.contains(id)
+                && spans.get(id).zip(spans.get(&line.id)).is_some_and(|(theirs, own)| is_beside(theirs.1, own.0))
+        };
         self.branches.contains(&line.id) || line.earlier.iter().any(|id| *id == self.own.id || went_on(id))
     }
 
-    /// The time from which this cluster or an ancestor stood in the line's place. The time of a restore counts only
+    /// Whether this cluster or an ancestor stood in the line's place by then. The time of a restore counts only
     /// against a line that has gone on, so that a slow clock on a new machine hides no backup.
-    fn replaced_at(&self, line: &ClusterLine, spans: &LineSpans<'_>) -> Option<Timestamp> {
+    fn was_replaced(&self, line: &ClusterLine, backup: &DatedBackup, spans: &LineSpans<'_>) -> bool {
         let has_gone_on = self.current.contains(&line.id) || self.dropped.contains(&line.id);
-        let mut times = Vec::new();
-        for successor in self.own.ids().take_while(|id| !line.includes(id)) {
-            times.extend(spans.get(successor).map(|span| span.0));
-            if has_gone_on {
-                times.extend(self.began.get(successor));
-            }
-        }
-        times.into_iter().min()
+        self.own.ids().take_while(|id| !line.includes(id)).any(|successor| {
+            spans.get(successor).is_some_and(|(first, _)| backup.counter() >= first.counter())
+                || has_gone_on && self.began.get(successor).is_some_and(|began| backup.time > *began)
+        })
     }
 
     pub fn is_dropped(&self) -> bool {
@@ -222,6 +231,24 @@ pub(crate) mod tests {
         DatedBackup { time: hour(at), label: Some(label), is_damaged: false }
     }
 
+    /// Gives the backups counters in their order.
+    pub fn counted(mut all: Vec<DatedBackup>) -> Vec<DatedBackup> {
+        let mut last = None;
+        for backup in &mut all {
+            last = Some(CopyCounter::after(last, backup.time));
+            backup.label.as_mut().unwrap().counter = last;
+        }
+        all
+    }
+
+    #[test]
+    fn a_wrong_clock_drops_no_line() {
+        for all in [vec![backup("a", 200), backup("ba", 11)], vec![backup("a", 5), backup("ba", 1)]] {
+            let all = counted(all);
+            assert_eq!([view("ba").origins(&all), view("ca").origins(&all)], [[Own, Own]; 2]);
+        }
+    }
+
     #[test]
     fn production_and_a_spare_do_not_take_each_others_backups() {
         let all = [DatedBackup::default(), backup("a", 5), backup("ba", 11), backup("a", 12), backup("ba", 13)];
@@ -249,10 +276,11 @@ pub(crate) mod tests {
 
     #[test]
     fn the_label_travels_in_the_description() {
-        let plain = r#"{"version": {"epoch": 3}}"#;
+        let plain = r#"{"version": {"epoch": 3}, "counter": 3600000000}"#;
         assert_eq!(BackupLabel::read(plain), None);
 
         let labelled = BackupLabel::attach(plain, &ClusterLine::new(Some(10), &[]), true).unwrap();
         assert_eq!(BackupLabel::read(&labelled).unwrap().tags(), ["line=000000000000000a", "epoch=3", "requested"]);
+        assert_eq!(BackupLabel::read(&labelled).unwrap().counter, Some(CopyCounter::at(hour(1))));
     }
 }

@@ -10,6 +10,8 @@
 //! | `_stamps` | A file for each of these directories, which says whose data it has |
 //!
 //! No namespace begins with an underscore, so no `pathPattern` leads to these names.
+//!
+//! A [`crate::hand_written`] volume has its directory outside of its root. Nodes of version 0.4.0 refuse such a location.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -18,6 +20,15 @@ use serde::{Deserialize, Serialize};
 pub const COPIES: &str = "_copies";
 pub const SET_ASIDE: &str = "_set-aside";
 pub const STAMPS: &str = "_stamps";
+/// The root of a hand-written volume, beside its directory.
+pub const ROOT: &str = ".coracle";
+
+/// These and all below them.
+const SYSTEM_TREES: &str = "/bin /boot /dev /lib /lib64 /proc /run /sbin /sys /usr/bin /usr/lib /usr/sbin /var/run \
+                            /etc/coracle /var/lib/coracle/server /var/lib/coracle/agent /var/lib/coracle/snapshots \
+                            /var/lib/kubelet /var/lib/containerd /var/lib/docker /var/log/pods /var/log/containers";
+/// Only these themselves. So are the parents of the trees.
+const SYSTEM_DIRECTORIES: &str = "/home /opt /root /tmp /usr/local /usr/share /var/tmp";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeLocation {
@@ -25,19 +36,28 @@ pub struct VolumeLocation {
     pub volume: String,
     /// The node's directory for volumes.
     pub root: PathBuf,
-    /// Relative to `root`.
+    /// Relative to `root`, or the absolute path of a hand-written volume.
     pub directory: PathBuf,
 }
 
 impl VolumeLocation {
-    /// Whether all paths stay below the root.
+    pub fn is_hand_written(&self) -> bool {
+        self.directory.is_absolute()
+    }
+
+    /// Whether all paths stay below the root, or beside it.
     pub fn is_valid(&self) -> bool {
         let is_plain = |part| matches!(part, Component::Normal(_));
+        let is_in_place = if self.is_hand_written() {
+            is_for_data(&self.directory) && self.root == self.directory.with_file_name(ROOT)
+        } else {
+            self.directory.components().all(is_plain)
+        };
         self.root.is_absolute()
             && self.root.file_name().is_some()
             && self.root.components().skip(1).all(is_plain)
             && self.directory.file_name().is_some()
-            && self.directory.components().all(is_plain)
+            && is_in_place
             && apimachinery::validation::is_dns1123_subdomain(&self.volume).is_empty()
     }
 
@@ -85,9 +105,36 @@ pub fn split<'a>(path: &'a str, namespace: &str, claim: &str) -> Option<(&'a str
     (at > 0).then(|| (&path[..at], &path[at + 1..]))
 }
 
+pub fn hand_written(volume: &str, path: &str) -> VolumeLocation {
+    let directory: PathBuf = Path::new(path).components().collect();
+    VolumeLocation { volume: volume.to_owned(), root: directory.with_file_name(ROOT), directory }
+}
+
+/// Whether a backup may read the directory, and a restore replace it.
+pub fn is_for_data(path: &Path) -> bool {
+    let is_plain = |part| matches!(part, Component::Normal(name) if name != ROOT);
+    path.is_absolute()
+        && path.components().skip(1).all(is_plain)
+        && !SYSTEM_TREES.split_whitespace().any(|tree| path.starts_with(tree) || Path::new(tree).starts_with(path))
+        && !SYSTEM_DIRECTORIES.split_whitespace().any(|directory| path == Path::new(directory))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_directory_of_the_system_is_a_volume() {
+        for path in ["/data", "/srv/disk/", "/mnt//a", "/var/lib/postgresql", "/home/me/wiki", "/tmp/x", "/library"] {
+            assert!(hand_written("v", path).is_valid(), "{path}");
+        }
+        for path in ["/", "", "data", "/etc", "/var/lib/", "/var/log", "/dev/sdb", "/srv/../etc", "/srv/.coracle/x"] {
+            assert!(!hand_written("v", path).is_valid(), "{path}");
+        }
+
+        let disk = hand_written("v", "/srv/disk/");
+        assert_eq!([disk.path(), disk.set_aside("1")], ["/srv/disk", "/srv/.coracle/_set-aside/v-1"].map(Path::new));
+    }
 
     #[test]
     fn no_path_leaves_the_root() {

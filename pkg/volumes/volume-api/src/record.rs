@@ -9,6 +9,8 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde::{Deserialize, Serialize};
 
 pub use crate::copy_state::{CompleteCopy, CopyFailure, CopyState};
+use crate::counter::CopyCounter;
+use crate::files::RepositoryName;
 use crate::job::Progress;
 use crate::location::VolumeLocation;
 use crate::operation::{Operation, OperationOutcome};
@@ -78,9 +80,43 @@ pub struct VolumeRecord {
     /// Describes the last replacement of the data that a person has asked for.
     #[serde(skip_serializing_if = "is_default")]
     pub restored: Option<String>,
+    /// The highest counter that a backup or a standby copy may have.
+    #[serde(skip_serializing_if = "is_default")]
+    pub counter: Option<CopyCounter>,
+    /// The cluster and the claim's UID for which `counter` was compared with the claim's backups.
+    #[serde(skip_serializing_if = "is_default")]
+    pub counted_for: String,
+    /// A restore has guessed the node, and no pod has used the volume since.
+    #[serde(skip_serializing_if = "is_default")]
+    pub follows_pod: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub granted: Option<GrantedBackup>,
+}
+
+/// A backup of another namespace that may fill a new volume. Only those who may write PersistentVolumes can grant it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantedBackup {
+    pub repository: String,
+    pub id: String,
+    pub time: Timestamp,
 }
 
 impl VolumeRecord {
+    pub fn is_granted(&self, repository: &RepositoryName, time: Timestamp) -> bool {
+        self.granted
+            .as_ref()
+            .is_some_and(|granted| granted.repository == repository.to_string() && granted.time == time)
+    }
+
+    pub fn note_backup(&mut self, attempted: Timestamp, copy: CompleteCopy) {
+        self.backup.succeed(attempted, CompleteCopy { counter: self.counter, ..copy });
+    }
+
+    pub fn note_standby(&mut self, attempted: Timestamp, copy: CompleteCopy) {
+        self.counter = self.counter.max(copy.counter);
+        self.standby.succeed(attempted, copy);
+    }
+
     /// Drops the facts about a directory that is no longer the volume.
     pub fn forget_directory(&mut self) {
         self.loss = None;
@@ -147,6 +183,9 @@ pub struct OldDirectory {
     pub is_set_aside: bool,
     /// Only after a move, whose copy was verified. All others stay until a person removes them.
     pub remove_at: Option<Timestamp>,
+    /// The volume got other data while the node was away, and no person has decided against this directory.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub was_passed_over: bool,
 }
 
 /// Stored with each backup, so that the claim can return without a snapshot of the cluster.
@@ -165,4 +204,12 @@ pub struct BackupDescription {
     pub version: Option<DataVersion>,
     #[serde(default)]
     pub beginning: Beginning,
+    /// The claim was deleted before this backup.
+    #[serde(default, rename = "isLast")]
+    pub is_last: bool,
+    /// The last backup of a volume that the claim has left. A restore takes it only by name, or for want of another.
+    #[serde(default, rename = "isFallback")]
+    pub is_fallback: bool,
+    #[serde(default)]
+    pub counter: Option<CopyCounter>,
 }

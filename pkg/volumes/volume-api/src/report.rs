@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::data_report;
 use crate::job::CopyMethod;
 use crate::record::{CompleteCopy, CopyState};
-use crate::volume::LocalVolume;
+use crate::volume::{BACKUP_CHOICE, LocalVolume};
 
 const BACKED_UP: &str = "BackedUp";
 const STANDBY_COPY: &str = "StandbyCopy";
@@ -76,26 +76,32 @@ fn backup_problem(volume: &LocalVolume, now: Timestamp) -> Option<String> {
 
     let advice = match &volume.record.progress {
         Some(progress) => format!("its node is {}", progress.activity),
-        None => format!("`coracle volume backup -n {} {}` makes one now", volume.claim.namespace, volume.claim.name),
+        None => "`coracle backup now` makes one".to_owned(),
     };
+    if state.has_old_destination {
+        return Some(format!("it has no backup for the new bucket or recovery key yet; {advice}"));
+    }
     if lacks_backup(volume) {
         return Some(format!("it is without a backup; {advice}"));
     }
 
-    let age = age(state.last.as_ref()?.time, now);
+    let age = age(state.last_time(now)?, now);
     (now > state.overdue_at?).then(|| format!("its backup is overdue, and the last one is {age} old; {advice}"))
 }
 
-/// From this time on, the last standby copy is too old. The clock of the volume's node may be behind.
-fn standby_overdue_at(volume: &LocalVolume) -> Option<Timestamp> {
-    let state = &volume.record.standby;
-    let time = state.last.as_ref()?.time.max(state.attempted.unwrap_or(Timestamp::MIN));
+/// From this time on, the last standby copy is too old.
+fn standby_overdue_at(volume: &LocalVolume, now: Timestamp) -> Option<Timestamp> {
+    let time = volume.record.standby.last_time(now)?;
     time.checked_add(volume.standby_settings()?.ok()?.age_max()).ok()
 }
 
 /// The next time at which the [`conditions`] change although the record does not.
 pub fn next_overdue(volume: &LocalVolume, now: Timestamp) -> Option<Timestamp> {
-    [volume.record.backup.overdue_at, standby_overdue_at(volume)].into_iter().flatten().filter(|it| *it > now).min()
+    [volume.record.backup.overdue_at, standby_overdue_at(volume, now)]
+        .into_iter()
+        .flatten()
+        .filter(|it| *it > now)
+        .min()
 }
 
 pub fn conditions(volume: &LocalVolume, now: Timestamp) -> Vec<PersistentVolumeClaimCondition> {
@@ -108,26 +114,37 @@ pub fn conditions(volume: &LocalVolume, now: Timestamp) -> Vec<PersistentVolumeC
         }
         false => copy_condition(BACKED_UP, "backup", &record.backup, has_come(record.backup.overdue_at)),
     };
-    let standby = copy_condition(STANDBY_COPY, "standby copy", &record.standby, has_come(standby_overdue_at(volume)));
+    let standby =
+        copy_condition(STANDBY_COPY, "standby copy", &record.standby, has_come(standby_overdue_at(volume, now)));
     let lost = record.writes_lost.clone().map(|message| condition(WRITES_LOST, true, "Promoted", message));
     let data =
         data_report::conditions(volume).into_iter().map(|(kind, reason, text)| condition(kind, true, reason, text));
     [backup, standby, lost].into_iter().flatten().chain(data).collect()
 }
 
+fn last_backup_problem(volume: &LocalVolume) -> Option<String> {
+    let LocalVolume { name, claim, node, record, .. } = volume;
+    let failure = record.backup.failure.as_ref().filter(|_| volume.awaits_last_backup())?;
+    Some(format!(
+        "deleted claim {claim}: its last backup fails: {}. Its data stays on {node} meanwhile; \
+         `kubectl annotate pv {name} {BACKUP_CHOICE}=none` gives that backup up",
+        failure.message
+    ))
+}
+
 pub fn problems(volume: &LocalVolume, now: Timestamp) -> Vec<String> {
     if !volume.is_bound() {
-        return Vec::new();
+        return Vec::from_iter(last_backup_problem(volume));
     }
     let record = &volume.record;
     let mut problems = data_report::problems(volume);
     problems.extend(backup_problem(volume, now));
     problems
         .extend(record.standby.failure.iter().map(|failure| format!("its standby copy fails: {}", failure.message)));
-    if let (Some(Ok(settings)), Some(copy)) = (volume.standby_settings(), &record.standby.last)
-        && now.duration_since(copy.time).as_secs_f64() > settings.age_max().as_secs_f64()
+    if let Some(time) = record.standby.last_time(now)
+        && standby_overdue_at(volume, now).is_some_and(|limit| now > limit)
     {
-        problems.push(format!("its standby copy is {} old", age(copy.time, now)));
+        problems.push(format!("its standby copy is {} old", age(time, now)));
     }
     if record.writes_lost.is_some() {
         let claim = &volume.claim;
@@ -171,6 +188,17 @@ mod tests {
         let statuses = |now| conditions(&volume, at(now)).into_iter().map(|it| it.status).collect::<Vec<_>>();
         assert_eq!([239, 240, 500].map(statuses), [["True", "True"], ["True", "False"], ["False", "False"]]);
         assert_eq!([0, 240, 500].map(|now| next_overdue(&volume, at(now))), [Some(at(240)), Some(at(500)), None]);
+    }
+
+    #[test]
+    fn the_clock_of_a_node_does_not_change_the_age_of_a_copy() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut volume = example("db", Some(r#"{"standbyInterval": "1m"}"#));
+        for wrong in [-9000, 9000] {
+            volume.record.standby.succeed(at(0), CompleteCopy { time: at(wrong), ..CompleteCopy::default() });
+            assert!(problems(&volume, at(200)).is_empty());
+            assert_eq!(problems(&volume, at(300)), ["claim shop/db: its standby copy is 5m old"]);
+        }
     }
 
     #[test]

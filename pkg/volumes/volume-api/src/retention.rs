@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sorting::Sort as _;
 
+use crate::counter::credible_times;
 use crate::lines::{DatedBackup, LineView};
 
 const NEWEST: usize = 5;
@@ -35,7 +36,7 @@ impl Retention {
     pub fn expired<'a>(self, lines: &LineView, backups: &'a [DatedBackup], own: Timestamp) -> Vec<&'a DatedBackup> {
         let mut scheduled = lines.governed(backups, own);
         scheduled.retain(|backup| backup.label.as_ref().is_none_or(|label| !label.is_requested));
-        scheduled.sort_stable_by_key(|backup| (backup.time != own, Reverse(backup.time)));
+        scheduled.sort_stable_by_key(|backup| (backup.time != own, Reverse(backup.counter())));
 
         let mut kept = self.kept(scheduled.iter().map(|backup| backup.time).collect());
         kept.extend(self.kept(scheduled.iter().filter(|it| !it.is_damaged).map(|it| it.time).collect()));
@@ -51,9 +52,13 @@ impl Retention {
         };
 
         let mut kept: Vec<Timestamp> = newest_first.iter().take(count).copied().collect();
+
+        // A wrong time must not use up a day or a week. The present clock may be the wrong one.
+        let oldest_first: Vec<_> = newest_first.into_iter().rev().collect();
+        let credible: Vec<_> = credible_times(&oldest_first, Timestamp::MAX).into_iter().rev().flatten().collect();
         for (seconds, count) in periods {
             let period = |time: &Timestamp| (time.as_second() - FIRST_MONDAY).div_euclid(*seconds);
-            kept.extend(newest_first.chunk_by(|a, b| period(a) == period(b)).take(*count).map(|times| times[0]));
+            kept.extend(credible.chunk_by(|a, b| period(a) == period(b)).take(*count).map(|times| times[0]));
         }
         kept
     }
@@ -62,7 +67,7 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lines::tests::{backup, hour, view};
+    use crate::lines::tests::{backup, counted, hour, view};
 
     fn expired(count: usize, lines: &LineView, all: &[DatedBackup], own: i64) -> Vec<i64> {
         Retention::of_count(count).expired(lines, all, hour(own)).iter().map(|it| it.time.as_second() / 3600).collect()
@@ -91,6 +96,18 @@ mod tests {
 
         all[1].is_damaged = true;
         assert!(expired(2, &view("a"), &all, 3).is_empty());
+    }
+
+    #[test]
+    fn a_backup_with_a_wrong_time_expires_in_its_turn() {
+        for wrong in [5000, -5000] {
+            let all = counted([1, wrong, 3, 4].map(|at| backup("a", at)).into());
+            assert_eq!(expired(2, &view("a"), &all, 4), [wrong, 1]);
+            assert_eq!(expired(3, &view("a"), &all, 4), [1]);
+
+            let week = counted([96, 120, 144, 168, 192, wrong, 216, 240].map(|at| backup("a", at)).into());
+            assert!(Retention::Thinned.expired(&view("a"), &week, hour(240)).is_empty());
+        }
     }
 
     #[test]

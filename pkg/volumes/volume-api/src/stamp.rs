@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::counter::CopyCounter;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimName {
     pub namespace: String,
@@ -68,6 +70,9 @@ pub struct DataStamp {
     /// The same for the condition `Restored`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<String>,
+    /// Only a standby copy has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub counter: Option<CopyCounter>,
 }
 
 #[cfg(test)]

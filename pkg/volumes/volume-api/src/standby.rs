@@ -8,6 +8,7 @@ use apimachinery::json;
 use jiff::Timestamp;
 use sorting::CollectTree as _;
 
+use crate::counter::is_in_future;
 use crate::record::NodeLoss;
 
 /// Parameters of a StorageClass. Its volumes get them as JSON in the annotation [`failover::storage::STANDBY`].
@@ -102,6 +103,8 @@ pub enum PromotionObstacle {
     NoPermit,
     #[error("the copy is older than {MAX_LOSS} allows")]
     TooOld,
+    #[error("a clock was wrong, so the age of the copy is unknown")]
+    UnknownAge,
     #[error("the cluster was restored, and not all nodes have reported since")]
     Restored,
     /// These two pass by themselves.
@@ -125,6 +128,7 @@ impl StandbySettings {
         let left = automatic.after.saturating_sub(between(loss.since, now));
         match () {
             () if loss.permits.is_empty() && !loss.was_unused => Err(PromotionObstacle::NoPermit),
+            () if is_in_future(time, loss.since) => Err(PromotionObstacle::UnknownAge),
             () if between(time, loss.since) > automatic.max_loss => Err(PromotionObstacle::TooOld),
             () if !left.is_zero() => Err(PromotionObstacle::Delay(left)),
             () if !is_fenced => Err(PromotionObstacle::Running),
@@ -169,6 +173,7 @@ mod tests {
             (automatic, 90, &permitted, true, 900, Ok(())),
             (manual, 99, &permitted, true, 105, Err(PromotionObstacle::Manual)),
             (automatic, 99, &unpermitted, true, 105, Err(PromotionObstacle::NoPermit)),
+            (automatic, 500, &permitted, true, 900, Err(PromotionObstacle::UnknownAge)),
             (automatic, 89, &permitted, true, 105, Err(PromotionObstacle::TooOld)),
             (automatic, 99, &permitted, true, 104, Err(PromotionObstacle::Delay(Duration::from_secs(60)))),
             (automatic, 99, &permitted, false, 105, Err(PromotionObstacle::Running)),

@@ -1,4 +1,4 @@
-//! A PersistentVolume of the provisioner `rancher.io/local-path`, with its record.
+//! A PersistentVolume of the provisioner `rancher.io/local-path`, or a [`crate::hand_written`] one, with its record.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
     VolumeNodeAffinity,
 };
 use kube::api::PostParams;
-use volume_binding::{COPIES, LOCAL_PATH, PROVISIONED_BY};
+use volume_binding::{COPIES, DATA_NODE, LOCAL_PATH, PROVISIONED_BY};
 
 use crate::files::RepositoryName;
 use crate::job::{ClaimName, VolumeToSave};
@@ -29,7 +29,7 @@ pub const NODE: &str = "local.path.provisioner/selected-node";
 pub const EPOCH: &str = "coracle.io/epoch";
 /// Names the VolumeOperation that has reserved the volume, as `NAMESPACE/NAME`.
 pub const OPERATION: &str = "coracle.io/operation";
-/// On a claim: `frozen`, `live` or `none`.
+/// On a claim: `frozen`, `live` or `none`. On a volume, `none` gives up its last backup.
 pub const BACKUP_CHOICE: &str = "coracle.io/backup";
 /// Keeps a volume until its operation has ended, and its copies on other nodes are removed.
 const FINALIZER: &str = "coracle.io/volume-copies";
@@ -60,11 +60,21 @@ pub enum VolumeError {
     Client(#[from] kube::Error),
 }
 
-fn annotation<'a>(volume: &'a PersistentVolume, key: &str) -> Option<&'a str> {
+pub(crate) fn annotation<'a>(volume: &'a PersistentVolume, key: &str) -> Option<&'a str> {
     volume.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
-/// The node of a local volume.
+fn source_path(volume: &PersistentVolume) -> Option<&str> {
+    let spec = volume.spec.as_ref()?;
+    spec.local.as_ref().map(|local| &*local.path).or(spec.host_path.as_ref().map(|host| &*host.path))
+}
+
+/// `None` for any other kind of volume.
+pub fn hand_written_path(volume: &PersistentVolume) -> Option<&str> {
+    source_path(volume).filter(|_| annotation(volume, PROVISIONED_BY) != Some(LOCAL_PATH))
+}
+
+/// The node of a volume of the provisioner.
 pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
     annotation(volume, NODE).filter(|_| annotation(volume, PROVISIONED_BY) == Some(LOCAL_PATH))
 }
@@ -95,10 +105,8 @@ impl LocalVolume {
     pub fn of(object: PersistentVolume) -> Result<Self, VolumeError> {
         let name = object.metadata.name.clone().unwrap_or_default();
         let spec = object.spec.as_ref();
-        let path = spec.and_then(|spec| {
-            spec.local.as_ref().map(|local| &local.path).or(spec.host_path.as_ref().map(|host| &host.path))
-        });
-        let (Some(node), Some(path)) = (node_of(&object), path) else { return Err(VolumeError::NotLocal(name)) };
+        let node = node_of(&object).or_else(|| hand_written_path(&object).and(annotation(&object, DATA_NODE)));
+        let (Some(node), Some(path)) = (node, source_path(&object)) else { return Err(VolumeError::NotLocal(name)) };
         let record = annotation(&object, COPIES).map(json::from_str).transpose();
         let record = record.map_err(|error| VolumeError::Record(name.clone(), error))?.unwrap_or_default();
         let claim = spec.and_then(|spec| spec.claim_ref.as_ref()).and_then(|claim| {
@@ -106,20 +114,31 @@ impl LocalVolume {
             // They become part of paths.
             parts.iter().all(|part| is_dns1123_subdomain(part).is_empty()).then(|| ObjectKey::new(parts[0], parts[1]))
         });
-        Ok(Self { name, claim: claim.unwrap_or_default(), node: node.to_owned(), path: path.clone(), record, object })
+        Ok(Self {
+            name,
+            claim: claim.unwrap_or_default(),
+            node: node.to_owned(),
+            path: path.to_owned(),
+            record,
+            object,
+        })
     }
 
     /// The object with the present record and node.
     pub fn to_object(&self) -> serde_json::Result<PersistentVolume> {
         let mut object = self.object.clone();
         let annotations = object.metadata.annotations.get_or_insert_default();
-        annotations.insert(NODE.to_owned(), self.node.clone());
+        annotations.insert(if self.is_hand_written() { DATA_NODE } else { NODE }.to_owned(), self.node.clone());
         if self.record == VolumeRecord::default() {
             annotations.remove(COPIES);
         } else {
             annotations.insert(COPIES.to_owned(), serde_json::to_string(&self.record)?);
         }
         Ok(object)
+    }
+
+    pub fn is_hand_written(&self) -> bool {
+        hand_written_path(&self.object).is_some()
     }
 
     pub fn epoch(&self) -> u64 {
@@ -150,19 +169,37 @@ impl LocalVolume {
         self.has_phase("Released") || self.claim.name.is_empty()
     }
 
+    fn reclaim_policy(&self) -> Option<&str> {
+        self.object.spec.as_ref()?.persistent_volume_reclaim_policy.as_deref()
+    }
+
     pub fn deletes_its_data(&self) -> bool {
-        self.object.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some("Delete")
+        self.reclaim_policy() == Some("Delete")
+    }
+
+    pub fn is_retained(&self) -> bool {
+        self.reclaim_policy() == Some("Retain")
+    }
+
+    pub fn declines_last_backup(&self) -> bool {
+        annotation(&self.object, BACKUP_CHOICE) == Some("none")
+    }
+
+    /// Whether its claim is deleted, and its directory must stay for one more backup.
+    pub fn awaits_last_backup(&self) -> bool {
+        self.has_phase("Released") && self.record.backup.is_expected && !self.declines_last_backup()
     }
 
     /// Whether the object is about to be removed. One that somebody deletes while it is bound stays in use.
     pub fn is_ending(&self) -> bool {
         let is_deleted = self.object.metadata.deletion_timestamp.is_some();
-        is_deleted && !self.is_bound() || self.has_phase("Released") && self.deletes_its_data()
+        let goes = is_deleted && !self.is_bound() || self.has_phase("Released") && self.deletes_its_data();
+        goes && !self.awaits_last_backup()
     }
 
     /// `None` if the volume wants no standby copy.
     pub fn standby_settings(&self) -> Option<Result<StandbySettings, StandbySettingsError>> {
-        annotation(&self.object, STANDBY).map(StandbySettings::parse)
+        annotation(&self.object, STANDBY).filter(|_| !self.is_hand_written()).map(StandbySettings::parse)
     }
 
     /// Whether both volumes have standby copies of the same instants.
@@ -181,14 +218,20 @@ impl LocalVolume {
         self.name != other.name && self.node == other.node && (own.starts_with(theirs) || theirs.starts_with(own))
     }
 
-    /// The time at which the directory must have been created. Only a `hostPath` volume needs the check: if its
-    /// directory is lost, the kubelet creates an empty one, whose copies would push out the good ones.
+    /// The time at which the directory must have been created. Only a `hostPath` or hand-written volume needs the
+    /// check: if its directory is lost, pods get an empty one, whose copies would push out the good ones.
     pub fn expected_birth(&self) -> Option<Timestamp> {
-        self.record.directory_born.filter(|_| self.object.spec.iter().any(|spec| spec.host_path.is_some()))
+        self.record
+            .directory_born
+            .filter(|_| self.is_hand_written() || self.object.spec.iter().any(|spec| spec.host_path.is_some()))
     }
 
     /// The place of the volume's directory on any node.
     pub fn location(&self) -> VolumeLocation {
+        if self.is_hand_written() {
+            return location::hand_written(&self.name, &self.path);
+        }
+
         let path = self.path.trim_end_matches('/');
         let known = location::split(path, &self.claim.namespace, &self.claim.name);
         let (root, directory) = known.or_else(|| path.rsplit_once('/')).unwrap_or_default();
@@ -198,7 +241,7 @@ impl LocalVolume {
     pub fn stamp(&self, version: DataVersion) -> DataStamp {
         let writes_lost = self.record.writes_lost.clone();
         let restored = self.record.restored.clone();
-        DataStamp { volume: self.name.clone(), claim: self.claim_name(), version, writes_lost, restored }
+        DataStamp { volume: self.name.clone(), claim: self.claim_name(), version, writes_lost, restored, counter: None }
     }
 
     /// The name of the VolumeOperation that has reserved the volume.

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::VolumeNodeAffinity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use serde::{Deserialize, Serialize};
 
+use crate::counter::CopyCounter;
 use crate::job::Progress;
 use crate::record::is_default;
 use crate::stamp::DataVersion;
@@ -18,6 +19,9 @@ pub const DEFINITION: &str = include_str!("volume_operation.yaml");
 pub const FINALIZER: &str = "coracle.io/volume-operation";
 /// An annotation with the ID of the [request](crate::operation) that the operation serves.
 pub const REQUEST: &str = "coracle.io/request";
+/// Begins a `fromVolume` that names a version. A server of 0.4.0 would drop a field of its own, and take the newest backup;
+/// this way it finds none.
+const VERSION_PREFIX: &str = "version:";
 /// The operations that commands and the controller create stay for a week.
 const KEPT_SECONDS: u32 = 7 * 24 * 3600;
 
@@ -100,12 +104,30 @@ pub struct OperationSpec {
     pub ttl_seconds_after_finished: Option<u32>,
 }
 
+impl OperationSpec {
+    /// Gives one claim this version in place of its data.
+    pub fn of_version(claim: &str, id: &str) -> Self {
+        Self {
+            action: OperationAction::Restore,
+            claims: vec![claim.to_owned()],
+            from_volume: Some(format!("{VERSION_PREFIX}{id}")),
+            replace: true,
+            alone: true,
+            ..Self::default()
+        }
+    }
+
+    pub fn version(&self) -> Option<&str> {
+        self.from_volume.as_ref()?.strip_prefix(VERSION_PREFIX)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationAction {
     #[default]
     Backup,
     Move,
-    /// Takes a backup.
+    /// Takes a backup, or any version that the spec names.
     Restore,
     /// Takes the standby copy.
     Promote,
@@ -196,6 +218,8 @@ pub struct ClaimPlan {
     /// Empty until a new volume has a name.
     pub volume: String,
     pub source: DataSource,
+    #[serde(skip_serializing_if = "is_default")]
+    pub copied_from: Option<CopiedVersion>,
     /// The node that has the volume afterwards.
     pub node: String,
     /// The volume is created from the description in its backup.
@@ -209,6 +233,15 @@ pub struct ClaimPlan {
     pub message: String,
     #[serde(skip_serializing_if = "is_default")]
     pub state: ClaimState,
+}
+
+/// A directory or a standby copy of another volume or node, which stays where it is. The plan's source then names no data on
+/// the plan's node, so a leader of 0.4.0 rolls the operation back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedVersion {
+    pub claim: String,
+    pub volume: String,
+    pub id: String,
 }
 
 impl ClaimPlan {
@@ -232,8 +265,18 @@ pub struct ClaimState {
     pub has_directory: bool,
     /// The plan knew that it replaces data.
     pub had_data: bool,
+    /// The ID of the version that undoes the operation.
+    pub replaced: Option<String>,
+    /// The record's `follows_pod` afterwards.
+    pub follows_pod: bool,
+    /// A person has chosen among the claim's versions.
+    pub is_chosen: bool,
     /// The claim has a backup that is newer than the source.
     pub has_later_backup: bool,
+    /// The last backup that the plan knew. Another may end before the volume is reserved.
+    pub last_backup: Option<Timestamp>,
+    /// The highest counter among the listed backups. The next standby copy must outrank them.
+    pub counter: Option<CopyCounter>,
     /// A drain has ended the pods already, so a move needs only one copy.
     pub is_idle: bool,
     /// The copy may have got the volume's path.

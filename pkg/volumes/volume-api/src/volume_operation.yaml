@@ -73,7 +73,9 @@ spec:
                 format: date-time
                 pattern: '^[12]\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-][01]\d:[0-5]\d)$'
               fromVolume:
-                description: Takes only backups of this PersistentVolume, if the claim has had several.
+                description: >-
+                  Takes only backups of this PersistentVolume, if the claim has had several.
+                  The form version:ID takes one version of any kind, as `coracle backup ls` lists them.
                 type: string
                 maxLength: 253
               newClaim:

@@ -34,6 +34,8 @@ pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub const LOCAL_PATH: &str = "rancher.io/local-path";
 /// The record of a local volume's backups, standby copies and moves.
 pub const COPIES: &str = "coracle.io/copies";
+/// On a hand-written volume that gets backups: the node with its directory.
+pub const DATA_NODE: &str = "coracle.io/data-node";
 
 /// Whether a resourceVersion is older than another. False if one of them is not a number.
 pub fn is_older(version: &str, than: &str) -> bool {

@@ -111,6 +111,8 @@ pub struct Volume {
     pub provisioner: CompactString,
     /// Whether another provisioner than its creator is now responsible for it.
     pub is_migrated: bool,
+    /// Whether it is hand-written, and has got backups.
+    pub has_data_node: bool,
     pub is_bound_by_controller: bool,
     pub phase: VolumePhase,
 }
@@ -248,6 +250,7 @@ impl From<WireVolume> for Volume {
             csi: spec.csi.or(translated),
             provisioner: metadata.annotation(PROVISIONED_BY).cloned().unwrap_or_default(),
             is_migrated: metadata.annotation("pv.kubernetes.io/migrated-to").is_some_and(|to| !to.is_empty()),
+            has_data_node: metadata.annotation(crate::DATA_NODE).is_some(),
             is_bound_by_controller: metadata.annotation(BOUND_BY_CONTROLLER).is_some(),
             phase: status.phase,
             labels,

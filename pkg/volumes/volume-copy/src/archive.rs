@@ -68,16 +68,11 @@ impl ArchiveState {
 }
 
 impl ArchiveRun {
-    /// The snapshot is not in the repository until it is committed. Without a `parent`, it reads all files.
-    pub fn store(
-        self,
-        repository: &VolumeRepository,
-        host: &str,
-        parent: Option<&SnapshotFile>,
-    ) -> Result<SnapshotFile> {
+    /// The snapshot is not in the repository until it is committed. It reads the files that no `earlier` one has.
+    pub fn store(self, repository: &VolumeRepository, host: &str, earlier: &[&SnapshotFile]) -> Result<SnapshotFile> {
         let mut parents = ParentOptions::default();
-        parents.force = parent.is_none();
-        parents.parents.extend(parent.map(|parent| parent.id.to_hex().to_string()));
+        parents.force = earlier.is_empty();
+        parents.parents.extend(earlier.iter().map(|parent| parent.id.to_hex().to_string()));
         // In rustic 0.13 this option works the other way round. Without it, two directories that swap their names can
         // swap their files' contents in the copy. A test guards this.
         parents.ignore_inode = true;
@@ -90,7 +85,8 @@ impl ArchiveRun {
         let indexed = repository.indexed_for_writing()?;
         let state = Arc::new(ArchiveState { run: self, failure: Mutex::default(), expected: AtomicU64::new(0) });
         let stored = indexed.archive(&options, &ManifestSource(state.clone()), snapshot, &[Path::new("/").join(TOP)]);
-        if let Some(error) = state.failure.lock().take().or(repository.take_failure()) {
+        // A parent that cannot be read makes rustic ask for files that are not staged.
+        if let Some(error) = repository.take_failure().or(state.failure.lock().take()) {
             return Err(error);
         }
         let stored = stored?;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 use volume_api::files::{FileAction, FileError, FileKind, FileRequest, FileResult};
 
@@ -40,6 +40,10 @@ pub(crate) struct RepositoryBackend {
     windows: Mutex<VecDeque<PackWindow>>,
     /// rustic buries or drops the cause of a failure.
     first_failure: Mutex<Option<FileError>>,
+    /// The files that the present copy has added, by their IDs.
+    pub written: Mutex<Vec<(FileKind, String)>>,
+    /// rustic's threads may still write after it has reported a failure.
+    is_closed: RwLock<bool>,
 }
 
 impl RepositoryBackend {
@@ -50,6 +54,8 @@ impl RepositoryBackend {
             held: Mutex::new(Some(HashMap::new())),
             windows: Mutex::default(),
             first_failure: Mutex::default(),
+            written: Mutex::default(),
+            is_closed: RwLock::new(false),
         })
     }
 
@@ -59,6 +65,16 @@ impl RepositoryBackend {
         let outcome = save();
         *self.held.lock() = held;
         outcome
+    }
+
+    /// Lets rustic read a snapshot that the repository does not have.
+    pub fn hold(&self, id: Id, contents: Bytes) {
+        self.held.lock().get_or_insert_default().insert(id, contents);
+    }
+
+    /// Waits for the writes under way, and refuses all later ones.
+    pub fn close(&self) {
+        *self.is_closed.write() = true;
     }
 
     pub fn take_failure(&self) -> Option<FileError> {
@@ -74,11 +90,18 @@ impl RepositoryBackend {
             FileType::Pack => FileKind::Pack,
         };
         let id = id.to_hex().to_string();
+        if action == FileAction::Write {
+            self.written.lock().push((kind, id.clone()));
+        }
         self.files.request(FileRequest { repository: self.repository.clone(), kind, id, action, contents })
     }
 
     fn failed(&self, error: FileError) -> Box<RusticError> {
-        self.first_failure.lock().get_or_insert_with(|| error.clone());
+        let mut first = self.first_failure.lock();
+        // A missing file counts as damage, so it must not hide that the bucket was out of reach.
+        if matches!(*first, None | Some(FileError::NotFound(_))) {
+            *first = Some(error.clone());
+        }
         RusticError::from(ErrorKind::Backend, error)
     }
 
@@ -141,6 +164,11 @@ impl WriteBackend for RepositoryBackend {
         if let Some(held) = self.held.lock().as_mut().filter(|_| kind == FileType::Snapshot) {
             held.insert(*id, contents);
             return Ok(());
+        }
+
+        let is_closed = self.is_closed.read();
+        if *is_closed {
+            return Err(RusticError::new(ErrorKind::Backend, "the copy was given up"));
         }
         self.send(kind, id, FileAction::Write, contents).map(drop).map_err(|error| self.failed(error))
     }

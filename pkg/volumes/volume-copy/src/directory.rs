@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use component_base::durable;
-use volume_api::files::{FileAction, FileError, FileReply, FileRequest, FileResult, is_id};
+use volume_api::files::{FileAction, FileError, FileKind, FileReply, FileRequest, FileResult, is_id};
+use volume_api::room::RoomNeed;
 
 use crate::backend::RepositoryFiles;
 use crate::error::unless_missing;
+use crate::room::measure;
 
 /// A temporary file of this age belongs to a write that was killed.
 const ABANDONED: Duration = Duration::from_secs(3600);
@@ -30,10 +32,20 @@ impl RepositoryFiles for DirectoryFiles {
 /// Answers a request for the repository in `directory`. A write is on the disk when it returns.
 pub fn directory_request(directory: &Path, request: &FileRequest) -> FileResult {
     let path = directory.join(request.path()?);
+    // The other files are small, and it takes them to free room.
+    if (request.kind, request.action) == (FileKind::Pack, FileAction::Write) {
+        let need = RoomNeed { bytes: request.contents.len() as u64, inodes: 1 };
+        measure(directory).check(need).map_err(|error| FileError::Failed(error.to_string()))?;
+    }
+
     let outcome = match request.action {
         FileAction::List => {
             let mut files = Vec::new();
-            list(&path, &mut files).map(|()| FileReply { files, contents: Bytes::new() })
+            list(&path, &mut files).map(|()| FileReply {
+                files,
+                disk: Some(measure(directory)),
+                contents: Bytes::new(),
+            })
         }
         FileAction::Read => fs::read(&path).map(|contents| Bytes::from(contents).into()),
         FileAction::ReadRange { offset, length } => read_range(&path, offset, length).map(Into::into),

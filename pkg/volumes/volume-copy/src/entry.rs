@@ -16,7 +16,7 @@ use crate::repository::TOP;
 /// See <https://pkg.go.dev/io/fs#FileMode>.
 const SPECIAL_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
-/// Every change of a file changes its stamp, with the exceptions that [`crate::save`] describes.
+/// Every change of a file changes its stamp, with the exceptions that [`crate::save::frozen`] describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileStamp {
     pub mode: u32,
@@ -46,6 +46,10 @@ impl FileStamp {
             modified: i128::from(stat.st_mtime) * 1_000_000_000 + i128::from(stat.st_mtime_nsec),
             changed: i128::from(stat.st_ctime) * 1_000_000_000 + i128::from(stat.st_ctime_nsec),
         }
+    }
+
+    pub fn identity(&self) -> (u64, u64) {
+        (self.device, self.inode)
     }
 
     pub fn kind(&self) -> FileType {

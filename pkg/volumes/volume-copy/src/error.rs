@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use rustic_core::RusticError;
 use volume_api::files::FileError;
 use volume_api::job::{DAMAGED, LOST_DATA};
+use volume_api::room::{NO_SPACE, NoRoom};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -22,6 +23,16 @@ pub enum Error {
     Changed(PathBuf),
     #[error("the pods would have been frozen for more than {} s; they change too much data or have too many files", .0.as_secs())]
     FreezeTooLong(Duration),
+    #[error(transparent)]
+    NoRoom(#[from] NoRoom),
+    #[error(
+        "{0:?} has other data on this node, which Coracle does not replace; move that away, or choose another node"
+    )]
+    Occupied(PathBuf),
+    #[error(
+        "{0:?} is a mount point or a link, so Coracle cannot set its data aside; move the data away, or restore into a new claim"
+    )]
+    Immovable(PathBuf),
     #[error(transparent)]
     Key(#[from] volume_api::keys::MissingKey),
     #[error(transparent)]
@@ -57,6 +68,22 @@ pub enum Error {
     Kubelet(String),
     #[error("the job is invalid: {0}")]
     InvalidJob(&'static str),
+}
+
+impl Error {
+    /// Whether a disk is full, here or where the repository is.
+    pub(crate) fn is_lack_of_room(&self) -> bool {
+        match self {
+            Self::NoRoom(_) => true,
+            Self::Io { cause, .. } => is_full(cause),
+            Self::Files(FileError::Failed(message)) => message.contains(NO_SPACE),
+            _ => false,
+        }
+    }
+}
+
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;

@@ -57,6 +57,10 @@ pub(crate) fn thaw_and_exit(code: i32) -> ! {
     std::process::exit(code)
 }
 
+pub(crate) fn check_deadline(deadline: Option<Instant>) -> Result<()> {
+    if deadline.is_some_and(|deadline| Instant::now() >= deadline) { Err(Error::FreezeTooLong(LIMIT)) } else { Ok(()) }
+}
+
 /// Runs `work` while the groups are frozen, and returns its result with the pause. `work` gets the deadline.
 pub(crate) fn while_frozen<T>(
     groups: &[PathBuf],

@@ -29,7 +29,7 @@ impl FoundData {
     fn new(location: &VolumeLocation, role: DataRole, file: Option<StampFile>, is_empty: bool) -> Self {
         let node = file.as_ref().filter(|file| !file.is_copied).map(|file| file.node.clone());
         let stamp = file.and_then(|file| file.stamp);
-        Self { held: HeldData { location: location.clone(), role, stamp, is_empty }, node }
+        Self { held: HeldData { location: location.clone(), role, stamp, is_empty, born: None }, node }
     }
 }
 
@@ -42,7 +42,10 @@ pub fn list(root: &Path, volumes: &[VolumeLocation], with_others: bool) -> io::R
 
     let mut found = Vec::new();
     for location in locations.values() {
-        found.extend(live(location)?);
+        // Without its volume, a hand-written directory is no business of the cluster.
+        if !location.is_hand_written() || volumes.contains(location) {
+            found.extend(live(location)?);
+        }
         found.extend(copy(location)?);
     }
     for name in names(&root.join(SET_ASIDE))? {
@@ -55,6 +58,10 @@ pub fn list(root: &Path, volumes: &[VolumeLocation], with_others: bool) -> io::R
 }
 
 pub fn live(location: &VolumeLocation) -> io::Result<Option<FoundData>> {
+    if location.is_hand_written() {
+        return Ok(crate::hand_written::held(location).map(|held| FoundData { held, node: None }));
+    }
+
     let place = DataPlace::live(location);
     let Some(is_empty) = emptiness(&place.directory)? else { return Ok(None) };
     Ok(Some(FoundData::new(location, DataRole::Live, place.read()?, is_empty)))

@@ -6,19 +6,24 @@
 
 mod archive;
 mod backend;
+mod blocks;
 mod channel;
 mod directory;
 mod entry;
 mod error;
+mod fingerprint;
 pub mod freezer;
+mod hand_written;
 pub mod holdings;
 mod lock;
 mod manifest;
 mod mend;
 mod meter;
 mod pack;
+mod packer;
 mod raw;
 mod repository;
+mod room;
 mod save;
 mod shadow;
 mod share;

@@ -18,6 +18,8 @@ const LIFE: Duration = Duration::from_secs(30 * 60);
 /// Our exclusive locks end sooner, so that a lost cluster does not hold up the backups of its successor for long.
 const EXCLUSIVE_RENEWAL: Duration = Duration::from_secs(20);
 const EXCLUSIVE_LIFE: Duration = Duration::from_secs(90);
+/// The holder gives up this much earlier than the others, whose clocks may be ahead.
+const MARGIN: Duration = Duration::from_secs(20);
 /// The start of our host names. No machine has such a name, so restic looks for no process.
 const HOST: &str = "coracle/";
 
@@ -86,12 +88,19 @@ impl RepositoryLock {
         if self.mode == LockMode::Exclusive { EXCLUSIVE_RENEWAL } else { RENEWAL }
     }
 
-    /// Fails if the lock has lapsed: somebody may have pruned the repository meanwhile.
-    pub fn renew(&mut self) -> Result<()> {
-        if self.mode != LockMode::Read && age(self.renewed) > LIFE {
-            return Err(Error::LockLapsed(self.raw.name.clone()));
-        }
+    /// Until others may take the lock for stale, unless it is renewed.
+    pub fn time_left(&self) -> Duration {
+        let life = if self.mode == LockMode::Exclusive { EXCLUSIVE_LIFE } else { LIFE };
+        (life - MARGIN).saturating_sub(age(self.renewed))
+    }
 
+    fn check_alive(&self) -> Result<()> {
+        let has_lapsed = self.mode != LockMode::Read && self.time_left().is_zero();
+        if has_lapsed { Err(Error::LockLapsed(self.raw.name.clone())) } else { Ok(()) }
+    }
+
+    /// Fails if the lock has lapsed: somebody may have written to the repository, or pruned it, meanwhile.
+    pub fn renew(&mut self) -> Result<()> {
         match self.write() {
             Ok(Some(old)) => self.discard(&old),
             Err(error) if self.mode != LockMode::Read => return Err(error),
@@ -102,6 +111,7 @@ impl RepositoryLock {
 
     /// Returns the ID of the last file.
     fn write(&mut self) -> Result<Option<String>> {
+        self.check_alive()?;
         let file = LockFile {
             time: Timestamp::now(),
             exclusive: self.mode == LockMode::Exclusive,
@@ -110,6 +120,8 @@ impl RepositoryLock {
             pid: *PROCESS,
         };
         let id = self.raw.write_document(FileKind::Lock, &file)?;
+        // A busy bucket may have taken so long that the last file became stale.
+        self.check_alive().inspect_err(|_| self.discard(&id))?;
         self.renewed = file.time;
         Ok(self.id.replace(id))
     }
@@ -167,6 +179,23 @@ impl Drop for RepositoryLock {
 mod tests {
     use super::*;
     use crate::directory::DirectoryFiles;
+
+    #[test]
+    fn the_holder_notices_a_lapse_before_the_others() {
+        for (mode, seconds, is_alive) in [
+            (LockMode::Exclusive, 40, true),
+            (LockMode::Exclusive, 89, false),
+            (LockMode::Write, 89, true),
+            (LockMode::Write, 1799, false),
+            (LockMode::Read, 9999, true),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let files = Arc::new(DirectoryFiles([("v".to_owned(), directory.path().to_owned())].into()));
+            let mut lock = RepositoryLock::take(files, "v", &Password::of_nodes(), "own", mode).unwrap();
+            lock.renewed -= Duration::from_secs(seconds);
+            assert_eq!([lock.renew().is_ok(), lock.make_exclusive().is_ok()], [is_alive; 2], "{mode:?} {seconds}");
+        }
+    }
 
     #[test]
     fn only_live_locks_of_others_conflict() {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::entry::FileEntry;
 use crate::error::{AtPath as _, Result};
+use crate::room::RoomGuard;
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -24,23 +25,28 @@ pub(crate) struct Manifest {
 pub(crate) struct ManifestWriter {
     manifest: Manifest,
     buffer: BufWriter<Arc<File>>,
+    room: RoomGuard,
 }
 
 impl ManifestWriter {
     pub fn new(place: &Path) -> Result<Self> {
         let file = Arc::new(tempfile::tempfile_in(place).at("write to", place)?);
         let buffer = BufWriter::with_capacity(BUFFER_BYTES, file.clone());
-        Ok(Self { manifest: Manifest { file, place: place.to_owned(), entries: 0, bytes: 0 }, buffer })
+        Ok(Self {
+            manifest: Manifest { file, place: place.to_owned(), entries: 0, bytes: 0 },
+            buffer,
+            room: RoomGuard::new(place),
+        })
     }
 
     pub fn push(&mut self, entry: &FileEntry) -> Result<()> {
         self.manifest.entries += 1;
         self.manifest.bytes += if entry.stamp.is_file() { entry.stamp.size } else { 0 };
-        let written = postcard::to_allocvec(entry).map_err(io::Error::other).and_then(|record| {
-            self.buffer.write_all(&record.len().to_ne_bytes())?;
-            self.buffer.write_all(&record)
-        });
-        written.at("write to", &self.manifest.place)
+        let place = &self.manifest.place;
+        let record = postcard::to_allocvec(entry).map_err(io::Error::other).at("write to", place)?;
+        let length = record.len().to_ne_bytes();
+        self.room.take_bytes(length.len() + record.len())?;
+        self.buffer.write_all(&length).and_then(|()| self.buffer.write_all(&record)).at("write to", place)
     }
 
     pub fn finish(mut self) -> Result<Manifest> {

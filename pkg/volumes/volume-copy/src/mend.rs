@@ -9,12 +9,9 @@ use volume_api::files::FileKind;
 
 use crate::error::{Error, Result, name_some};
 use crate::meter::Meter;
-use crate::pack::{IndexDocument, PackEntry};
+use crate::pack::{INDEX_BLOBS_MAX, IndexDocument, PackEntry};
 use crate::raw::RawRepository;
 use crate::share::CheckedShare;
-
-/// Keeps a new index file small.
-const INDEX_BLOBS_MAX: usize = 20_000;
 
 #[derive(Default)]
 pub(crate) struct MendReport {

@@ -12,6 +12,8 @@ const IS_TREE: u8 = 1;
 const IS_COMPRESSED: u8 = 2;
 /// The nonce and the MAC of the header, and its length.
 const FRAME_BYTES: u64 = 36;
+/// Keeps a new index file small.
+pub(crate) const INDEX_BLOBS_MAX: usize = 20_000;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -7,31 +7,34 @@ use jiff::Timestamp;
 use rustic_core::repofile::{Chunker, KeyId, SnapshotFile};
 use rustic_core::{
     ConfigOptions, Credentials, Id, IndexedFullStatus, IndexedIdsStatus, KeyOptions, OpenStatus, Repository,
-    RepositoryBackends, RepositoryOptions, RusticResult,
+    RepositoryBackends, RepositoryOptions, RusticResult, TreeId,
 };
 use sorting::Sort as _;
-use volume_api::files::{FileError, FileKind};
+use volume_api::files::{FileError, FileKind, is_id};
 use volume_api::job::CopyMethod;
 use volume_api::keys::Password;
 use volume_api::lines::{BackupLabel, DatedBackup};
+use volume_api::record::CompleteCopy;
 
 use crate::backend::{RepositoryBackend, RepositoryFiles};
 use crate::error::{Error, Result};
 use crate::mend;
 use crate::meter::Meter;
-use crate::raw::RawRepository;
+use crate::raw::{RawRepository, id_of};
 
 /// The tag of a snapshot that lacks data.
 pub(crate) const DAMAGED: &str = "damaged";
+/// The start of the tag with the bytes that the volume took on its disk.
+pub(crate) const ALLOCATED: &str = "allocated=";
 pub(crate) const TOP: &str = "volume";
 /// Databases change pages in place, so cuts by content would find no more duplicates. restic restores a hole only for a
 /// chunk of zeros of exactly this size.
 pub(crate) const CHUNK: ByteSize = ByteSize::kib(512);
 /// Several packs are in memory at a time, so they must not grow with the repository.
-const DATA_PACK: ByteSize = ByteSize::mib(8);
+pub(crate) const DATA_PACK: ByteSize = ByteSize::mib(8);
 const TREE_PACK: ByteSize = ByteSize::mib(4);
 /// The default, 3, takes much more CPU time from small machines, and saves little.
-const ZSTD_LEVEL: i32 = 1;
+pub(crate) const ZSTD_LEVEL: i32 = 1;
 
 pub struct VolumeRepository {
     open: Repository<OpenStatus>,
@@ -229,7 +232,7 @@ impl VolumeRepository {
             }
         }
 
-        all.sort_stable_by_key(|snapshot| snapshot.time.timestamp());
+        all.sort_stable_by_key(|snapshot| dated(snapshot).counter());
         Ok((all, unreadable))
     }
 
@@ -255,9 +258,13 @@ impl VolumeRepository {
         Ok(StoredCopies { readable: snapshots.into_iter().map(copy).collect(), unreadable })
     }
 
-    /// A quick check by listings: whether a copy of this time or a later one exists, and no pack is missing.
-    pub fn has_files_for(&self, time: Timestamp) -> Result<bool> {
-        let has_copy = self.snapshots()?.iter().any(|it| it.time.timestamp() >= time && !it.tags.contains(DAMAGED));
+    /// A quick check by listings: whether this copy or a later one exists, and no pack is missing. It reads the other
+    /// snapshots only if the record does not lead to the right one.
+    pub fn has_files_for(&self, copy: &CompleteCopy) -> Result<bool> {
+        let serves = |it: &SnapshotFile| it.time.timestamp() >= copy.time && !it.tags.contains(DAMAGED);
+        let named = if is_id(&copy.file) { self.raw().read(FileKind::Snapshot, &copy.file)? } else { None };
+        let named = named.and_then(|contents| self.raw().parse::<SnapshotFile>(&contents));
+        let has_copy = named.iter().any(serves) || self.snapshots()?.iter().any(serves);
         Ok(has_copy && mend::has_all_packs(self.raw())?)
     }
 
@@ -265,8 +272,37 @@ impl VolumeRepository {
         self.snapshots()?.into_iter().find(|snapshot| snapshot.time.timestamp() == time).ok_or(Error::NoCopy(time))
     }
 
-    pub(crate) fn commit(&self, snapshot: SnapshotFile) -> Result<()> {
-        self.checked(self.access.backend.releasing(|| self.open.save_snapshots(vec![snapshot])))
+    /// Returns the ID of the snapshot's file.
+    pub(crate) fn commit(&self, snapshot: SnapshotFile) -> Result<String> {
+        let backend = &self.access.backend;
+        let saved = backend.releasing(|| self.open.save_snapshots(vec![snapshot]));
+        // Even a write that reports a failure may have happened, so the files stay from now on.
+        let last = std::mem::take(&mut *backend.written.lock()).pop();
+        self.checked(saved).map(|()| last.map(|(_, id)| id).unwrap_or_default())
+    }
+
+    pub(crate) fn uncommitted_snapshot(&self, tree: TreeId) -> Result<SnapshotFile> {
+        let snapshot = SnapshotFile { tree, ..SnapshotFile::default() };
+        let contents = self.raw().encrypt(&serde_json::to_vec(&snapshot).map_err(|_| Error::Encoding)?)?;
+        let id: Id = id_of(&contents).parse()?;
+        self.access.backend.hold(id, contents.into());
+        Ok(SnapshotFile { id: id.into(), ..snapshot })
+    }
+
+    pub(crate) fn note_written(&self, kind: FileKind, id: String) {
+        self.access.backend.written.lock().push((kind, id));
+    }
+
+    /// Removes the data of a copy that has failed. The index goes first, so that no pack seems to be lost.
+    pub(crate) fn discard_uncommitted(&self) -> Result<()> {
+        self.access.backend.close();
+        let written = std::mem::take(&mut *self.access.backend.written.lock());
+        for kind in [FileKind::Index, FileKind::Pack] {
+            for (_, id) in written.iter().filter(|(own, _)| *own == kind) {
+                self.raw().remove(kind, id)?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn forget(&self, snapshot: &SnapshotFile) -> Result<()> {

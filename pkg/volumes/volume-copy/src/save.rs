@@ -1,37 +1,30 @@
-//! Saves volumes as of one instant, with a short pause and little extra room.
-//!
-//! 1. While the pods run, the cold files go straight into the repository. That gives a base snapshot, which is never
-//!    committed.
-//! 2. Each file that is hot, or that differs from the base by now, is copied to a stage.
-//! 3. While the pods are frozen, a walk lists the volume, and brings the staged copies up to date.
-//! 4. The snapshot is made from that list, the base and the stage.
-//!
-//! A file's times can miss a write: within one tick of the kernel's clock, and through `mmap` to a page that is dirty
-//! already. So the file system is synced first, which makes the next write to each page count. A file that changed
-//! shortly before that is hot, and is compared by its contents.
+//! Saves volumes into their repositories: as they run, or [`frozen`] at one instant.
 
+pub(crate) mod frozen;
+
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
 use rustic_core::repofile::SnapshotFile;
+use volume_api::files::{FileAction, FileKind};
 use volume_api::job::{
     BackupPolicy, ClaimName, CopyMethod, JobOutcome, KubeletCall, PRUNE_FAILED, SavePurpose, SaveTask, VolumeToSave,
 };
-use volume_api::job_thread::NICE;
 use volume_api::lines::BackupLabel;
 use volume_api::retention::Retention;
+use volume_api::room::RoomNeed;
 
 use crate::archive::{ArchiveRun, ContentSource};
 use crate::backend::RepositoryFiles;
-use crate::error::{AtPath as _, Error, Result, name_some};
-use crate::freezer;
+use crate::error::{Error, Result, name_some};
 use crate::manifest::{Manifest, ManifestWriter};
 use crate::mend::{MendReport, mend};
 use crate::meter::Meter;
-use crate::repository::VolumeRepository;
+use crate::repository::{ALLOCATED, VolumeRepository};
 use crate::share::CheckedShare;
 use crate::staging::Stage;
 use crate::upkeep::checked_tag;
@@ -39,13 +32,6 @@ use crate::walk::SourceTree;
 
 /// Above the coarsest times of Linux' file systems.
 pub(crate) const HOT_FOR: Duration = Duration::from_secs(2);
-/// After a longer round, too much may have changed for the stage. The next round has only that to store.
-const ROUND_SHORT: Duration = Duration::from_secs(15);
-/// So few bytes need no further round.
-const STAGE_SMALL: u64 = 32 << 20;
-const ROUNDS_MAX: usize = 4;
-/// The priority of the walk that frozen pods wait for.
-const NICE_WHILE_FROZEN: i32 = 0;
 
 /// What a job can reach outside of its process.
 pub(crate) struct JobContext<'a> {
@@ -54,6 +40,10 @@ pub(crate) struct JobContext<'a> {
     pub meter: Meter,
     /// [`HOT_FOR`], except in tests.
     pub hot_for: Duration,
+    /// The node's own directory for stages.
+    pub scratch: PathBuf,
+    /// Turns a time of this node into one of the server, whose clock dates all copies.
+    pub clock_offset: SignedDuration,
 }
 
 struct VolumeSave<'a> {
@@ -64,6 +54,10 @@ struct VolumeSave<'a> {
     parent: Option<SnapshotFile>,
     /// Empty for a standby copy, whose repository is checked by its own node.
     check: MendReport,
+    /// The size of the volume on its disk, at the last listing.
+    room: Cell<RoomNeed>,
+    /// The repository's node will also unpack the copy.
+    is_for_node: bool,
     stage: &'a Stage,
     context: &'a JobContext<'a>,
 }
@@ -89,12 +83,7 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
         SavePurpose::Standby => "standby",
         SavePurpose::Move { .. } => "move",
     };
-    let is_move = matches!(task.purpose, SavePurpose::Move { .. });
-    let stage = if is_move && Stage::lacks_room(&first.root) {
-        Stage::in_memory()?
-    } else {
-        Stage::new(first.all_copies().join(format!("_stage-{purpose}-{}", first.volume)))?
-    };
+    let stage = Stage::new(first, purpose, &context.scratch)?;
 
     let begun = Timestamp::now();
     let policy = policy_of(&task.purpose);
@@ -111,15 +100,29 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
             check = mend(repository.raw(), CheckedShare::NOTHING, &context.meter)?;
         }
         let parent = repository.parent(policy.as_ref().map(|policy| policy.lines.own.id.as_str()))?;
-        volumes.push(VolumeSave { volume, tree: Arc::new(tree), repository, parent, check, stage: &stage, context });
+        volumes.push(VolumeSave {
+            volume,
+            tree: Arc::new(tree),
+            repository,
+            parent,
+            check,
+            room: Cell::default(),
+            is_for_node: policy.is_none(),
+            stage: &stage,
+            context,
+        });
     }
 
     let instant = match task.method {
-        CopyMethod::Frozen => save_frozen(task, &volumes, context),
+        CopyMethod::Frozen => frozen::save(task, &volumes, &stage, context),
         CopyMethod::Live => with_hooks(task, context, || save_live(&volumes)),
     };
+    let on_server = |time: Timestamp| time.checked_add(context.clock_offset).unwrap_or(time);
+    let instant = instant.map(|instant| SavedInstant { time: on_server(instant.time), ..instant });
     let committed = instant.and_then(|instant| commit(task, &volumes, instant, begun));
-    let mut outcome = committed.inspect_err(|_| mark_unhealed_damage(&volumes))?;
+    let mut outcome = committed.inspect_err(|error| tidy_after_failure(&volumes, error))?;
+    // The checks may take long. Dropping the stage tries again.
+    let _ = stage.clear();
 
     let Some(policy) = policy else { return Ok(outcome) };
     for volume in volumes {
@@ -137,18 +140,27 @@ fn policy_of(purpose: &SavePurpose) -> Option<BackupPolicy> {
     Some(policy.as_deref().cloned().unwrap_or_else(counted))
 }
 
-/// After a failed backup, a restore must still learn which of the older ones have lost data.
-fn mark_unhealed_damage(volumes: &[VolumeSave<'_>]) {
-    for volume in volumes.iter().filter(|volume| volume.check.warning().is_some()) {
-        // The job reports its first failure.
-        let _ = volume.repository.mark_damage();
+/// The job reports its first failure, and none of these.
+fn tidy_after_failure(volumes: &[VolumeSave<'_>], error: &Error) {
+    for volume in volumes {
+        if volume.check.warning().is_some() {
+            // A restore must still learn which of the older backups have lost data. The new data may have healed some.
+            let _ = volume.repository.mark_damage();
+        } else if matches!(error, Error::Files(_)) && error.is_lack_of_room() {
+            // After any other failure, the next attempt goes on with this data.
+            let _ = volume.repository.discard_uncommitted();
+        }
     }
 }
 
 fn open_tree(volume: &VolumeToSave, purpose: &SavePurpose) -> Result<SourceTree> {
     let location = &volume.location;
     let SavePurpose::Move { set_aside: Some(id) } = purpose else {
-        let tree = SourceTree::open(&location.root, &location.directory)?;
+        let tree = if location.is_hand_written() {
+            crate::hand_written::open(location)?
+        } else {
+            SourceTree::open(&location.root, &location.directory)?
+        };
         let is_another = volume.born.zip(tree.born()).is_some_and(|(expected, found)| expected != found);
         return if is_another { Err(Error::AnotherDirectory(tree.path)) } else { Ok(tree) };
     };
@@ -177,51 +189,6 @@ fn save_live(volumes: &[VolumeSave<'_>]) -> Result<SavedInstant> {
     Ok(SavedInstant { time, pause: Duration::ZERO, snapshots: volumes.iter().map(store).collect::<Result<_>>()? })
 }
 
-fn save_frozen(task: &SaveTask, volumes: &[VolumeSave<'_>], context: &JobContext<'_>) -> Result<SavedInstant> {
-    let mut bases: Vec<StoredList> = Vec::new();
-    for _ in 0..ROUNDS_MAX {
-        let begun = Instant::now();
-        let round = volumes.iter().enumerate().map(|(index, volume)| {
-            volume.store_running(ContentSource::ColdFiles, bases.get(index).map(|base| &base.snapshot))
-        });
-        bases = round.collect::<Result<_>>()?;
-        let changed = volumes.iter().zip(&bases).map(|(volume, base)| volume.bytes_changed(&base.manifest));
-        if begun.elapsed() < ROUND_SHORT || changed.sum::<Result<u64>>()? < STAGE_SMALL {
-            break;
-        }
-    }
-    let stage_all = |deadline| -> Result<Vec<_>> {
-        volumes.iter().zip(&bases).map(|(volume, base)| volume.stage(&base.manifest, deadline)).collect()
-    };
-    let (time, (lists, pause)) = with_hooks(task, context, || {
-        context.meter.begin("staging the files in use", 0);
-        stage_all(None)?;
-        let groups = (context.kubelet)(KubeletCall::BeginFreeze(claims(task)))?;
-        let time = Timestamp::now();
-        let frozen = at_normal_priority(|| freezer::while_frozen(&groups, stage_all));
-        (context.kubelet)(KubeletCall::EndFreeze)?;
-        Ok((time, frozen?))
-    })?;
-    let finish = |((volume, base), list): ((&VolumeSave<'_>, StoredList), Option<Manifest>)| match list {
-        Some(list) => volume.store(list, ContentSource::Stage(volume.stage.path.clone()), time, Some(&base.snapshot)),
-        None => Ok(base.snapshot),
-    };
-    Ok(SavedInstant {
-        time,
-        pause,
-        snapshots: volumes.iter().zip(bases).zip(lists).map(finish).collect::<Result<_>>()?,
-    })
-}
-
-/// On Linux, this concerns only the calling thread and those that it starts. Without root it stays slow, but right.
-fn at_normal_priority<T>(work: impl FnOnce() -> T) -> T {
-    let before = rustix::process::getpriority_process(None).unwrap_or(NICE);
-    let _ = rustix::process::setpriority_process(None, NICE_WHILE_FROZEN);
-    let value = work();
-    let _ = rustix::process::setpriority_process(None, before);
-    value
-}
-
 fn commit(task: &SaveTask, volumes: &[VolumeSave<'_>], instant: SavedInstant, begun: Timestamp) -> Result<JobOutcome> {
     let SavedInstant { time, pause, snapshots } = instant;
     let mut outcome = JobOutcome { time, pause_millis: pause.as_millis() as u64, ..JobOutcome::default() };
@@ -231,6 +198,7 @@ fn commit(task: &SaveTask, volumes: &[VolumeSave<'_>], instant: SavedInstant, be
         snapshot.parent = None;
         snapshot.parents.clear();
         snapshot.tags.add(task.method.as_str().to_owned());
+        snapshot.tags.add(format!("{ALLOCATED}{}", volume.room.get().bytes));
         if volume.check.unread.is_none() {
             snapshot.tags.add(checked_tag(begun));
         }
@@ -240,7 +208,7 @@ fn commit(task: &SaveTask, volumes: &[VolumeSave<'_>], instant: SavedInstant, be
         snapshot.description = Some(volume.volume.description.clone());
         outcome.bytes.push(snapshot.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed));
         outcome.born.push(volume.tree.born());
-        volume.repository.commit(snapshot)?;
+        outcome.files.push(volume.repository.commit(snapshot)?);
     }
     Ok(outcome)
 }
@@ -282,13 +250,13 @@ impl VolumeSave<'_> {
         manifest: Manifest,
         contents: ContentSource,
         time: Timestamp,
-        parent: Option<&SnapshotFile>,
+        parents: &[&SnapshotFile],
     ) -> Result<SnapshotFile> {
         let meter = self.context.meter.clone();
         let is_staged = matches!(contents, ContentSource::Stage(_));
         meter.begin(if is_staged { "storing the files in use" } else { "storing files" }, manifest.bytes);
         let run = ArchiveRun { tree: self.tree.clone(), manifest, contents, time, meter };
-        run.store(&self.repository, &self.volume.location.volume, parent)
+        run.store(&self.repository, &self.volume.location.volume, parents)
     }
 
     /// Lists and stores the volume while its pods may run.
@@ -299,7 +267,10 @@ impl VolumeSave<'_> {
         self.tree.sync()?;
         let margin = self.context.hot_for.as_nanos().cast_signed();
         let mut list = ManifestWriter::new(&self.stage.path)?;
+        let mut room = RoomNeed::default();
         self.tree.walk(&mut |visit| {
+            room.bytes += visit.room.bytes;
+            room.inodes += visit.room.inodes;
             let changed = visit.stamp.changed;
             // A time far ahead is from a clock that was wrong.
             let is_hot =
@@ -307,51 +278,21 @@ impl VolumeSave<'_> {
             list.push(&self.tree.entry(visit, is_hot)?)
         })?;
         let manifest = list.finish()?;
-        Ok(StoredList { snapshot: self.store(manifest.clone(), contents, time, parent)?, manifest })
+        self.room.set(room);
+
+        if self.is_for_node && parent.is_none() {
+            self.check_other_node()?;
+        }
+        Ok(StoredList { snapshot: self.store(manifest.clone(), contents, time, parent.as_slice())?, manifest })
     }
 
-    /// About the room that the stage would need now.
-    fn bytes_changed(&self, base: &Manifest) -> Result<u64> {
-        let mut known = base.read();
-        let mut bytes = 0;
-        self.tree.walk(&mut |visit| {
-            if known.find(visit.path())?.is_none_or(|old| old.is_hot || old.stamp != visit.stamp) {
-                bytes += visit.stamp.size.next_multiple_of(4096);
-            }
-            Ok(())
-        })?;
-        Ok(bytes)
-    }
-
-    /// Lists the volume, and stages each file that `base` lacks. Returns `None` if `base` has the volume as it is.
-    fn stage(&self, base: &Manifest, deadline: Option<Instant>) -> Result<Option<Manifest>> {
-        let too_long = || Error::FreezeTooLong(freezer::LIMIT);
-        let mut known = base.read();
-        let mut list = ManifestWriter::new(&self.stage.path)?;
-        let mut unchanged = 0;
-        self.tree.walk(&mut |visit| {
-            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                return Err(too_long());
-            }
-            // Only a regular file is ever hot. Others may have changed within a tick too, and are read again.
-            let same = known.find(visit.path())?.filter(|old| old.stamp == visit.stamp && !old.is_hot);
-            if let Some(same) = same.as_ref().filter(|same| same.stamp.is_file()) {
-                unchanged += 1;
-                return list.push(same);
-            }
-            let entry = self.tree.entry(visit, true)?;
-            unchanged += u64::from(same.as_ref() == Some(&entry));
-            if entry.is_hot {
-                let Some(file) = self.tree.open_file(&entry)? else { return Ok(()) };
-                let is_done = self.stage.update(&file, &entry.stamp, deadline);
-                is_done
-                    .at("stage a copy of", &self.tree.path.join(entry.path()))?
-                    .then_some(())
-                    .ok_or_else(too_long)?;
-            }
-            list.push(&entry)
-        })?;
-        let list = list.finish()?;
-        Ok((unchanged != base.entries || unchanged != list.entries).then_some(list))
+    /// The plain files must fit there. Nobody knows yet how well they compress in the repository.
+    fn check_other_node(&self) -> Result<()> {
+        let reply = self.repository.raw().request(FileKind::Snapshot, "", FileAction::List)?.unwrap_or_default();
+        match reply.disk {
+            // With an earlier copy, the files may be there already.
+            Some(disk) if reply.files.is_empty() => Ok(disk.check(self.room.get())?),
+            _ => Ok(()),
+        }
     }
 }

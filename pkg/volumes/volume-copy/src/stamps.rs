@@ -18,7 +18,7 @@ use volume_api::location::{SET_ASIDE, STAMPS, VolumeLocation};
 use volume_api::stamp::DataStamp;
 
 use crate::directory::create_private_directory;
-use crate::error::unless_missing;
+use crate::error::{is_full, unless_missing};
 
 /// Turns the errors of a missing directory and of a dead disk into `None`. Others, such as a lack of memory, say nothing
 /// about the data.
@@ -34,10 +34,6 @@ pub(crate) fn unless_lost<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
 /// `None` if there is no directory that can be read.
 pub(crate) fn emptiness(directory: &Path) -> io::Result<Option<bool>> {
     unless_lost(fs::read_dir(directory).and_then(|mut entries| Ok(entries.next().transpose()?.is_none())))
-}
-
-fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Until the result is dropped, nobody else reads or changes the stamps of this root. `None` if the root is lost.

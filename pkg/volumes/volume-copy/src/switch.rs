@@ -16,9 +16,13 @@ use volume_api::stamp::DataStamp;
 
 use crate::directory::{create_private_directory, lock_directory};
 use crate::error::{AtPath as _, Error, Result, unless_missing};
+use crate::hand_written;
 use crate::stamps::{DataPlace, emptiness, lock_root, unless_lost};
 use crate::unpack::UnpackedState;
 use crate::walk::{DIRECTORY, NO_LINKS};
+
+/// The start of the file that takes the place of a directory.
+const LEFT: &str = "This volume has left the node.";
 
 /// The place of a volume in its parent directory, which was opened without following a link below the root.
 struct VolumeSlot<'a> {
@@ -31,6 +35,14 @@ struct VolumeSlot<'a> {
 impl<'a> VolumeSlot<'a> {
     fn open(location: &'a VolumeLocation, creates: bool) -> io::Result<Self> {
         let (between, name) = location.split();
+        if location.is_hand_written() {
+            if creates {
+                fs::create_dir_all(between)?;
+            }
+            let parent = rustix::fs::open(between, DIRECTORY, Mode::empty())?;
+            return Ok(Self { location, parent, name, path: location.path() });
+        }
+
         if creates {
             create_private_directory(&location.root)?;
         }
@@ -70,6 +82,13 @@ impl<'a> VolumeSlot<'a> {
 
     fn remove_placeholder(&self) -> Result<()> {
         if self.kind()? == Some(FileType::RegularFile) {
+            // The user may have a file of this name. The text is missing if the disk was full.
+            let start_of = |file: File| io::read_to_string(io::Read::take(file, LEFT.len() as u64));
+            if self.location.is_hand_written()
+                && !File::open(&self.path).and_then(start_of).is_ok_and(|start| LEFT.starts_with(&start))
+            {
+                return Err(Error::Occupied(self.path.clone()));
+            }
             rustix::fs::unlinkat(&self.parent, self.name, AtFlags::empty()).at("remove", &self.path)?;
         }
         Ok(())
@@ -85,7 +104,7 @@ impl<'a> VolumeSlot<'a> {
         let live = DataPlace::live(self.location);
         let place = DataPlace::set_aside(self.location, id);
         let aside = &place.directory;
-        let text = format!("This volume has left the node. Its directory was renamed to {}\n", aside.display());
+        let text = format!("{LEFT} Its directory was renamed to {}\n", aside.display());
         let swap = || -> io::Result<()> {
             create_private_directory(aside.parent().unwrap_or(aside))?;
             live.pass_to(&place, node)?;
@@ -159,11 +178,20 @@ pub fn remove_placeholder(location: &VolumeLocation) -> Result<()> {
 }
 
 pub(crate) fn has_data(location: &VolumeLocation) -> Result<bool> {
+    if location.is_hand_written() {
+        return hand_written::has_data(location);
+    }
+
     let Some(slot) = VolumeSlot::find(location)? else { return Ok(false) };
     Ok(slot.has_directory()? && emptiness(&slot.path).at("read", &slot.path)? == Some(false))
 }
 
 pub(crate) fn stamp(location: &VolumeLocation, node: &str, stamp: &DataStamp, creates: bool) -> Result<()> {
+    // Only a restore writes beside a hand-written volume, for the directory that it sets aside.
+    if location.is_hand_written() && !creates {
+        return Ok(());
+    }
+
     let _root = lock(location)?;
     let live = DataPlace::live(location);
     if !live.directory.is_dir() {
@@ -192,6 +220,10 @@ pub(crate) fn stamped_copy(location: &VolumeLocation) -> Result<Option<Timestamp
 
 /// Returns the new path, unless the volume has no directory here. Running pods keep their mounts; no other can get one.
 pub(crate) fn set_aside(location: &VolumeLocation, node: &str, id: &str) -> Result<Option<PathBuf>> {
+    if hand_written::is_fixed(location) {
+        return hand_written::require_fillable(location).map(|()| None);
+    }
+
     let _root = lock(location)?;
     let aside = location.set_aside(id);
     if !aside.is_dir()
@@ -237,7 +269,13 @@ pub(crate) fn activate(
 
     // Tells a repetition that the directory in the slot is this copy.
     let mark = location.copies().join("activated");
-    if UnpackedState::read(location).complete == Some(time) {
+    if hand_written::is_fixed(location) {
+        hand_written::fill(location, time, &mark, id)?;
+    } else if UnpackedState::read(location).complete == Some(time) {
+        // The volume's own data is set aside by now.
+        if location.is_hand_written() && slot.has_directory()? && hand_written::has_data(location)? {
+            return Err(Error::Occupied(slot.path));
+        }
         durable::write_private(&mark, id.as_bytes()).map_err(|error| error.cause).at("write", &mark)?;
         slot.vacate(node, id)?;
         stamp_as_live(&location.unpacked())?;
@@ -251,6 +289,10 @@ pub(crate) fn activate(
 }
 
 pub(crate) fn remove_copies(location: &VolumeLocation) -> Result<()> {
+    if hand_written::is_fixed(location) {
+        hand_written::remove_inner_copy(location)?;
+    }
+
     let copies = location.copies();
     // First, so that a half-removed directory never counts as whole.
     let forgotten = remove_tree(&copies.join("copy.json")).and_then(|()| DataPlace::copy(location).forget());

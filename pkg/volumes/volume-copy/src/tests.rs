@@ -1,6 +1,9 @@
 //! The pipeline on real directories. `test/e2e` has frozen pods, and restic as the judge.
 
+mod blocks;
 mod damage;
+mod hand_written;
+mod room;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -12,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 use rustix::fs::{CWD, RenameFlags, XattrFlags};
@@ -23,6 +26,7 @@ use volume_api::job::{
 use volume_api::keys::Password;
 use volume_api::location::VolumeLocation;
 use volume_api::retention::Retention;
+use volume_api::room::NO_SPACE;
 
 use crate::error::Result;
 use crate::meter::Meter;
@@ -33,14 +37,19 @@ use crate::{Error, RepositoryFiles, VolumeRepository, directory_request, switch,
 struct FailingFiles {
     directory: PathBuf,
     packs_left: AtomicUsize,
+    requests: AtomicUsize,
 }
 
 impl RepositoryFiles for FailingFiles {
     fn request(&self, request: FileRequest) -> FileResult {
+        self.requests.fetch_add(1, Ordering::Relaxed);
         let take_one =
             || self.packs_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
-        if request.kind == FileKind::Pack && request.action != FileAction::List && take_one().is_err() {
-            return Err(FileError::Failed("the disk is full".to_owned()));
+        if request.kind == FileKind::Pack
+            && !matches!(request.action, FileAction::List | FileAction::Remove)
+            && take_one().is_err()
+        {
+            return Err(FileError::Failed(NO_SPACE.to_owned()));
         }
         directory_request(&self.directory, &request)
     }
@@ -48,12 +57,13 @@ impl RepositoryFiles for FailingFiles {
 
 /// A volume on the node `a`, its repository, and its place on the node `b`.
 struct Nodes {
-    _root: tempfile::TempDir,
+    root: tempfile::TempDir,
     a: VolumeLocation,
     b: VolumeLocation,
     files: Arc<FailingFiles>,
     hot_for: Duration,
     born: Option<Timestamp>,
+    clock_offset: SignedDuration,
 }
 
 impl Nodes {
@@ -62,14 +72,19 @@ impl Nodes {
         let on =
             |node| VolumeLocation { volume: "v".into(), root: root.path().join(node), directory: "shop/db".into() };
         fs::create_dir_all(on("a").path()).unwrap();
-        let files = FailingFiles { directory: root.path().join("repository"), packs_left: usize::MAX.into() };
+        let files = FailingFiles {
+            directory: root.path().join("repository"),
+            packs_left: usize::MAX.into(),
+            requests: 0.into(),
+        };
         Self {
             a: on("a"),
             b: on("b"),
             files: Arc::new(files),
             hot_for: Duration::from_secs(2),
             born: None,
-            _root: root,
+            clock_offset: SignedDuration::ZERO,
+            root,
         }
     }
 
@@ -83,10 +98,25 @@ impl Nodes {
             Ok(Vec::new())
         };
         let files = self.files.clone();
-        worker::run(task, JobContext { files, kubelet: &kubelet, meter: Meter::default(), hot_for: self.hot_for })
+        let scratch = self.root.path().join("kubelet");
+        worker::run(
+            task,
+            JobContext {
+                files,
+                kubelet: &kubelet,
+                meter: Meter::default(),
+                hot_for: self.hot_for,
+                scratch,
+                clock_offset: self.clock_offset,
+            },
+        )
     }
 
     fn save_for(&self, purpose: SavePurpose, kubelet: &dyn Fn(KubeletCall)) -> Result<Timestamp> {
+        Ok(self.run(&self.save_task(purpose), kubelet)?.time)
+    }
+
+    fn save_task(&self, purpose: SavePurpose) -> Task {
         let volume = VolumeToSave {
             location: self.a.clone(),
             claim: Default::default(),
@@ -95,8 +125,7 @@ impl Nodes {
             description: "text".into(),
             born: self.born,
         };
-        let task = SaveTask { purpose, method: CopyMethod::Frozen, volumes: vec![volume] };
-        Ok(self.run(&Task::Save(task), kubelet)?.time)
+        Task::Save(SaveTask { purpose, method: CopyMethod::Frozen, volumes: vec![volume] })
     }
 
     fn save(&self) -> Timestamp {
@@ -272,7 +301,7 @@ fn a_failure_names_its_cause_and_leaves_no_snapshot() {
     let nodes = Nodes::new();
     fs::write(nodes.file("data"), "data").unwrap();
     nodes.files.packs_left.store(0, Ordering::Relaxed);
-    assert_eq!(nodes.save_for(SavePurpose::Standby, &drop).unwrap_err().to_string(), "the disk is full");
+    assert_eq!(nodes.save_for(SavePurpose::Standby, &drop).unwrap_err().to_string(), NO_SPACE);
     nodes.files.packs_left.store(usize::MAX, Ordering::Relaxed);
     let lose_the_stage = |call| {
         if matches!(call, KubeletCall::EndFreeze) {

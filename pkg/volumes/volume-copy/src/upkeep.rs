@@ -95,8 +95,18 @@ impl VolumeRepository {
         self.prune(&options.max_repack(LimitOption::Unlimited).no_resize(true).fast_repack(true))
     }
 
+    /// On a full disk, only the packs go that are wholly unused.
+    pub(crate) fn prune(&self, options: &PruneOptions) -> Result<()> {
+        match self.prune_with(options) {
+            Err(error) if error.is_lack_of_room() => {
+                self.prune_with(&options.clone().max_repack(LimitOption::Percentage(0)))
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Deletes the data that no copy needs. Damaged copies keep what they still have.
-    fn prune(&self, options: &PruneOptions) -> Result<()> {
+    fn prune_with(&self, options: &PruneOptions) -> Result<()> {
         let stand_in;
         let (repository, plan) = match self.unless_lost(self.rustic().prune_plan(options))? {
             Some(plan) => (self, plan),

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use sorting::Sort as _;
+use volume_api::room::RoomNeed;
 
 use crate::entry::{FileEntry, FileStamp};
 use crate::error::{AtPath as _, Error, Result};
@@ -38,6 +39,8 @@ pub(crate) struct Visit<'a> {
     name: &'a CStr,
     path: &'a [u8],
     pub stamp: FileStamp,
+    /// The least that a copy takes on such a disk. Hard links share it.
+    pub room: RoomNeed,
 }
 
 impl SourceTree {
@@ -91,11 +94,14 @@ impl SourceTree {
             return Ok(());
         };
         let stamp = FileStamp::of(&stat);
+        let links = if stamp.is_file() { stamp.links.max(1) } else { 1 };
+        let bytes = stamp.size.min(stat.st_blocks as u64 * 512) / links;
+        let room = RoomNeed { bytes, inodes: u64::from(links == 1) };
         match stamp.kind() {
             _ if path.len() >= PATH_MAX => return self.unless_gone::<()>(Err(Errno::NAMETOOLONG), path).map(drop),
             FileType::Socket => return Ok(()),
-            FileType::Directory => visit(&Visit { parent, name, path, stamp })?,
-            _ => return visit(&Visit { parent, name, path, stamp }),
+            FileType::Directory => visit(&Visit { parent, name, path, stamp, room })?,
+            _ => return visit(&Visit { parent, name, path, stamp, room }),
         }
         let opened = rustix::fs::openat(parent, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty());
         let listed = opened.and_then(|directory| Ok((sorted_names(&directory)?, directory)));

@@ -5,6 +5,7 @@ use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jiff::{SignedDuration, Timestamp};
 use rustix::process::{Resource, Rlimit};
 use volume_api::files::FileError;
 use volume_api::job::{CopyLimits, JobOutcome, KubeletCall, SavePurpose, ServedRepository, Task, UnpackTask};
@@ -16,16 +17,20 @@ use volume_api::wire::JobMessage;
 use crate::backend::RepositoryFiles;
 use crate::channel::KubeletChannel;
 use crate::directory::DirectoryFiles;
-use crate::error::{Error, Result};
+use crate::error::{AtPath as _, Error, Result};
 use crate::meter::Meter;
 use crate::repository::VolumeRepository;
 use crate::save::{self, JobContext};
-use crate::{freezer, staging, switch, unpack};
+use crate::{freezer, hand_written, staging, switch, unpack};
 
 /// The name of the command.
 pub const COMMAND: &str = "volume-worker";
 /// The variable with the name of the worker's node.
 pub const NODE_VARIABLE: &str = "VOLUME_WORKER_NODE";
+/// The variable with a directory of the kubelet, for the stages of hand-written volumes.
+pub const SCRATCH_VARIABLE: &str = "VOLUME_WORKER_SCRATCH";
+/// A smaller difference from the server's clock may be the job's time in transit.
+const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(10);
 /// The first failed report ends the worker of a kubelet that has died.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Directories nest up to 2,048 levels.
@@ -34,6 +39,9 @@ const STACK_BYTES: usize = 32 << 20;
 pub fn main() -> io::Result<()> {
     let channel = Arc::new(KubeletChannel::new(io::stdin().as_fd().try_clone_to_owned()?.into()));
     let JobMessage::Start(job) = channel.receive()? else { return Err(io::Error::other("expected a job")) };
+    let offset = job.now.map(|now| now.duration_since(Timestamp::now()));
+    let clock_offset = offset.filter(|offset| offset.abs() > CLOCK_TOLERANCE).unwrap_or_default();
+    let scratch = std::env::var_os(SCRATCH_VARIABLE).unwrap_or_default().into();
     let meter = Meter::new(job.limits.bytes_per_second);
     std::thread::spawn({
         let channel = channel.clone();
@@ -49,7 +57,17 @@ pub fn main() -> io::Result<()> {
             Task::Serve(repositories) => serve(repositories, &channel),
             task => {
                 let kubelet = |call| channel.call(call);
-                run(task, JobContext { files: channel.clone(), kubelet: &kubelet, meter, hot_for: save::HOT_FOR })
+                run(
+                    task,
+                    JobContext {
+                        files: channel.clone(),
+                        kubelet: &kubelet,
+                        meter,
+                        hot_for: save::HOT_FOR,
+                        scratch,
+                        clock_offset,
+                    },
+                )
             }
         };
         match channel.send(JobMessage::Done(outcome.map_err(|error| error.to_string()))) {
@@ -85,7 +103,7 @@ fn restrict(limits: CopyLimits) -> io::Result<()> {
 }
 
 pub(crate) fn run(task: &Task, mut context: JobContext<'_>) -> Result<JobOutcome> {
-    staging::remove_abandoned_stages(task);
+    staging::remove_abandoned_stages(task, &context.scratch);
     let node = &std::env::var(NODE_VARIABLE).unwrap_or_default();
     let found = match task {
         Task::Save(task) => {
@@ -126,6 +144,16 @@ fn unpack(task: &UnpackTask, node: &str, context: &JobContext<'_>) -> Result<Job
         Some((name, password)) => VolumeRepository::open(context.files.clone(), name, password)?,
         None => open_own(&task.location)?,
     };
+
+    let placed =
+        if hand_written::is_fixed(&task.location) { hand_written::unpack_inside(task)? } else { Some(task.clone()) };
+    let Some(task) = &placed else { return Ok(JobOutcome::default()) };
+    if task.location.is_hand_written() {
+        // Unlike the directories for copies, these must be open to the machine's users.
+        let (parent, _) = task.location.split();
+        std::fs::create_dir_all(parent).at("create", parent)?;
+    }
+
     let meter = if task.is_urgent { context.meter.unlimited() } else { context.meter.clone() };
     let warnings = unpack::unpack(task, &repository.ok_or(Error::NoCopy(task.time))?, &meter)?;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use client::ObjectKey;
 use jiff::Timestamp;
 use sorting::CollectTree as _;
 use volume_api::inventory::{DataRole, HeldData};
@@ -10,11 +11,14 @@ use volume_api::stamp::{DataStamp, DataVersion};
 use volume_api::volume::LocalVolume;
 
 use crate::facts::ClusterFacts;
+use crate::recency::Recency;
 
 /// The ID of a directory that is set aside begins with the time.
 pub(crate) const ID_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 /// Ends the ID of a directory that a rollback has set aside. No pod has used it.
 pub(crate) const UNDONE: &str = "-undone";
+/// Part of the ID of an outdated directory that no operation has set aside.
+pub(crate) const RETURNED: &str = "-returned-";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataVerdict {
@@ -139,15 +143,28 @@ pub(crate) fn unheard(facts: &ClusterFacts, volume: &LocalVolume) -> BTreeSet<St
     facts.nodes.keys().filter(is_unheard).cloned().collect_tree()
 }
 
-/// The node and the instant of the newest standby copy. The record speaks for a node that has not reported.
-pub fn standby_copy<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<(&'a str, Timestamp)> {
+#[derive(Clone, Copy, Debug)]
+pub struct StandbyCopy<'a> {
+    pub node: &'a str,
+    pub time: Timestamp,
+    pub(crate) recency: Recency<'a>,
+}
+
+/// The newest standby copy. The record speaks for a node that has not reported.
+pub fn standby_copy<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<StandbyCopy<'a>> {
     let known = known_version(facts, volume);
     // After a restore of the store, the record may name the standby node as the volume's.
     let has_own =
         directory_on(facts, volume, &volume.node).is_some_and(|own| !is_outdated(facts, volume, &volume.node, own));
     let is_apart = |node: &str| node != volume.node || !has_own;
     let stamped = facts.held(&volume.name).filter_map(|(node, held)| match held.role {
-        DataRole::Copy { time } if is_apart(node) && known?.continues(version_of(held)?) => Some((node, time)),
+        DataRole::Copy { time } if is_apart(node) && known?.continues(version_of(held)?) => {
+            // A node of version 0.4.0 keeps no counter.
+            let last = volume.record.standby.last.as_ref().filter(|last| last.time == time);
+            let mut recency = Recency::of_held(held);
+            recency.counter = last.and_then(|last| last.counter).unwrap_or(recency.counter);
+            Some(StandbyCopy { node, time, recency })
+        }
         _ => None,
     });
 
@@ -157,7 +174,27 @@ pub fn standby_copy<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Opt
         true => facts.held(&volume.name).any(|(node, held)| node == copy.node && has_repository(held)),
         false => facts.nodes.contains_key(&copy.node),
     });
-    stamped.chain(recorded.map(|copy| (copy.node.as_str(), copy.time))).max_by_key(|(_, time)| *time)
+    let recorded = recorded.map(|copy| {
+        let recency = Recency { volume: &volume.name, version: None, is_original: false, counter: copy.counter() };
+        StandbyCopy { node: &copy.node, time: copy.time, recency }
+    });
+    stamped.chain(recorded).max_by(|a, b| a.recency.compare(&b.recency))
+}
+
+/// The newest instant of which the volume and its partners have a copy. A crash may have left one of them a copy behind;
+/// the others keep that instant until all are newer.
+pub(crate) fn common_standby<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<StandbyCopy<'a>> {
+    let own = standby_copy(facts, volume)?;
+    let partners = facts.volumes.iter().filter(|other| other.shares_standby_with(volume));
+    let theirs = partners.filter_map(|other| standby_copy(facts, other)).filter(|copy| copy.node == own.node);
+    let oldest = theirs.chain([own]).min_by_key(|copy| copy.recency.counter)?;
+    Some(StandbyCopy { recency: Recency { counter: oldest.recency.counter, ..own.recency }, ..oldest })
+}
+
+/// Empty for data without a stamp and a volume.
+pub fn claim_of(facts: &ClusterFacts, held: &HeldData) -> ObjectKey {
+    let stamped = held.stamp.as_ref().map(|stamp| ObjectKey::new(&stamp.claim.namespace, &stamp.claim.name));
+    facts.volume(&held.location.volume).map(|volume| volume.claim.clone()).or(stamped).unwrap_or_default()
 }
 
 /// The data of volumes that the cluster does not have, each with the name of its node.

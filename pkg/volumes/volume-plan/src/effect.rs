@@ -6,6 +6,7 @@ use client::{EventType, ObjectReference};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use volume_api::files::RepositoryName;
 use volume_api::job::Task;
+use volume_api::location::VolumeLocation;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationStatus, VolumeOperation};
 
@@ -56,6 +57,8 @@ pub enum JobFiles {
     Backup(RepositoryName),
     /// The volume's repository on this node.
     Node(String),
+    /// The standby copy of any volume on this node.
+    Standby(String, VolumeLocation),
 }
 
 impl PlannedJob {

@@ -4,22 +4,30 @@
 //! | Module | Question |
 //! |---|---|
 //! | [`disks`] | Where is a volume's data, according to the nodes? Start reading here |
+//! | [`versions`] | To which data can a claim return? |
 //! | [`resolve()`] | Which source and node does an operation take for each claim? |
 //! | [`operation`] | What is the next step of an operation? |
 //! | [`upkeep`] | What does a volume need while no operation has it? |
 //!
-//! Only [`observe`] and [`survey`] use the API. `tests/model` runs the rest against simulated disks and a bucket.
+//! Only [`observe`] and [`survey`] use the API. The model in the crate `recovery` runs the rest against simulated disks and a bucket.
 
 pub mod disks;
 mod effect;
 mod facts;
+pub mod hand_written;
+pub mod last_backup;
 pub mod objects;
 pub mod observe;
 pub mod operation;
+mod recency;
+mod refusal;
 mod resolve;
 pub mod survey;
 pub mod upkeep;
+pub mod versions;
 
 pub use effect::{Effect, JobFiles, PlannedJob};
 pub use facts::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts};
+pub use last_backup::pending as pending_last_backup;
+pub use resolve::backups::choose as choose_backup;
 pub use resolve::{Refusal, existing_volume, groups, left_out, resolve, with_partners};

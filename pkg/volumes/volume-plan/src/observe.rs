@@ -1,6 +1,7 @@
 //! Reads the facts from the API.
 
-use client::{Api, Cached as _, Client, ObjectKey};
+use admin_api::paths::CONFIG_PATH;
+use client::{Api, Cached as _, Client, ObjectKey, raw};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use jiff::Timestamp;
@@ -8,19 +9,22 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec};
 use kube::api::ListParams;
+use serde_json::Value;
 use volume_api::inventory::{self, InventoryError, InventoryRequest};
+use volume_api::lines::ClusterLine;
 use volume_api::volume::LocalVolume;
 
 use crate::facts::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts};
+use crate::hand_written::recognize;
 
 /// The number of nodes that are asked at a time.
 const PARALLEL_REPORTS: usize = 64;
 
 /// Reads all volumes and the reports of all nodes, and the claims and their users in one namespace or in all.
-/// The cluster's ID is that which the nodes follow.
 pub fn read<'a>(client: &'a Client, namespace: Option<&'a str>) -> BoxFuture<'a, kube::Result<ClusterFacts>> {
     Box::pin(async move {
         let mut facts = ClusterFacts { now: Timestamp::now(), ..ClusterFacts::default() };
+        facts.cluster = cluster_id(client).await?;
         read_objects(client, namespace, &mut facts).await?;
 
         for node in Api::<Node>::all(client.clone()).list(&ListParams::default()).await? {
@@ -31,6 +35,12 @@ pub fn read<'a>(client: &'a Client, namespace: Option<&'a str>) -> BoxFuture<'a,
         read_reports(client, reachable, true, &mut facts).await;
         Ok(facts)
     })
+}
+
+/// A node may still follow the cluster from before a restore, so only a server knows it.
+pub(crate) async fn cluster_id(client: &Client) -> kube::Result<String> {
+    let info: Option<Value> = raw::get_object(client, CONFIG_PATH).await?;
+    Ok(ClusterLine::new(info.and_then(|info| info["lineage"]["cluster"].as_u64()), &[]).id)
 }
 
 fn scoped<K>(client: &Client, namespace: Option<&str>) -> Api<K>
@@ -76,17 +86,16 @@ pub fn read_reports<'a>(
         let mut answers = futures::stream::iter(asking).buffer_unordered(PARALLEL_REPORTS).boxed();
 
         while let Some((answer, node)) = answers.next().await {
-            if let (Ok(inventory), true) = (&answer, facts.cluster.is_empty()) {
-                facts.cluster = inventory.cluster.clone().unwrap_or_default();
-            }
-            let Some(node) = facts.nodes.get_mut(&node) else { continue };
-            node.report = match answer {
-                Ok(inventory) if inventory.cluster.iter().all(|id| *id == facts.cluster) => {
-                    NodeReport::Held(inventory.held)
-                }
+            let report = match answer {
+                Ok(inventory) if inventory.cluster.iter().all(|id| *id == facts.cluster) => NodeReport::Held(
+                    inventory.held.into_iter().filter_map(|held| recognize(facts, &node, held)).collect(),
+                ),
                 Err(InventoryError::Unsupported) => NodeReport::Unsupported,
                 _ => NodeReport::Silent,
             };
+            if let Some(node) = facts.nodes.get_mut(&node) {
+                node.report = report;
+            }
         }
     })
 }

@@ -3,20 +3,21 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::{Api, Cached as _, Client, ObjectKey};
+use client::{Api, Cached as _, Client};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::ListParams;
 use sorting::Sort as _;
 use volume_api::inventory::{DataRole, HeldData};
-use volume_api::record::DataFault;
-use volume_api::report;
+use volume_api::record::{DataFault, OldDirectory};
 use volume_api::volume::{LocalVolume, VolumeError};
 use volume_api::volume_operation::VolumeOperation;
+use volume_api::{data_report, report};
 
+pub use crate::disks::claim_of;
 use crate::disks::{self, DataVerdict};
 use crate::facts::{ClusterFacts, NodeFacts, NodeReport};
-use crate::observe;
+use crate::{observe, versions};
 
 /// For all nodes together. People ask for the status just when a machine has failed.
 const REPORT_PATIENCE: Duration = Duration::from_secs(5);
@@ -35,6 +36,12 @@ pub async fn read(client: &Client) -> kube::Result<(ClusterFacts, Vec<String>)> 
 
 async fn read_once(client: &Client) -> kube::Result<(ClusterFacts, Vec<String>)> {
     let (mut facts, unreadable) = read_records(client).await?;
+    facts.cluster = match observe::cluster_id(client).await {
+        // Such a user still gets the problems in the records.
+        Err(kube::Error::Api(status)) if status.code == 403 => return Ok((facts, unreadable)),
+        id => id?,
+    };
+
     let reachable = facts.nodes.keys().filter(|node| facts.is_reachable(node)).cloned().collect();
     // The nodes that are late stay silent.
     let _ = tokio::time::timeout(REPORT_PATIENCE, observe::read_reports(client, reachable, true, &mut facts)).await;
@@ -123,7 +130,31 @@ pub fn problems(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<String> {
             volume.claim, volume.node
         ));
     }
+    problems.extend(volume.record.old_directories.iter().filter_map(|old| returned_writes(facts, volume, old)));
     problems
+}
+
+/// `None` unless its node has reported the directory.
+pub fn version_id(facts: &ClusterFacts, volume: &LocalVolume, old: &OldDirectory) -> Option<String> {
+    let (node, held) = facts.held(&volume.name).find(|(node, held)| *node == old.node && path_of(held) == old.path)?;
+    Some(versions::id_of(facts, node, held))
+}
+
+fn returned_writes(facts: &ClusterFacts, volume: &LocalVolume, old: &OldDirectory) -> Option<String> {
+    if !(old.was_passed_over && old.is_set_aside && volume.is_bound() && facts.nodes.contains_key(&old.node)) {
+        return None;
+    }
+
+    let claim = &volume.claim;
+    let remedy = match version_id(facts, volume, old) {
+        Some(id) => format!("`{}` takes it", data_report::restore_command(claim, &id)),
+        None => data_report::choice(claim),
+    };
+    Some(format!(
+        "claim {claim}: node {} has returned with a directory that may have writes that the claim lacks; {remedy}; \
+         `coracle volume acknowledge -n {} {}` keeps the claim as it is",
+        old.node, claim.namespace, claim.name
+    ))
 }
 
 pub fn path_of(held: &HeldData) -> PathBuf {
@@ -132,10 +163,4 @@ pub fn path_of(held: &HeldData) -> PathBuf {
         DataRole::Copy { .. } => held.location.copies(),
         DataRole::SetAside { id, .. } => held.location.set_aside(id),
     }
-}
-
-/// Empty for data without a stamp and a volume.
-pub fn claim_of(facts: &ClusterFacts, held: &HeldData) -> ObjectKey {
-    let stamped = held.stamp.as_ref().map(|stamp| ObjectKey::new(&stamp.claim.namespace, &stamp.claim.name));
-    facts.volume(&held.location.volume).map(|volume| volume.claim.clone()).or(stamped).unwrap_or_default()
 }

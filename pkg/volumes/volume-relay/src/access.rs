@@ -78,6 +78,10 @@ impl BackupAccess {
             (FileKind::Snapshot, FileAction::Write) => lock.change(RepositoryLock::renew).await?,
             _ => {}
         }
+
+        if request.changes_something() {
+            return lock.while_held(self.shelf.place.request(request)).await;
+        }
         self.shelf.place.request(request).await
     }
 

@@ -23,7 +23,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 pub type DialKubelet = Arc<dyn Fn(String) -> BoxFuture<'static, Result<BoxStream, BoxError>> + Send + Sync>;
 
 pub(crate) struct JobConnection {
-    node: String,
+    pub node: String,
     stream: BufReader<TokioIo<Upgraded>>,
 }
 
@@ -39,7 +39,7 @@ async fn upgrade(dial: &DialKubelet, node: &str) -> Result<Result<Upgraded, Stat
 }
 
 impl JobConnection {
-    pub async fn start(dial: &DialKubelet, node: &str, job: Job) -> Result<Self, JobError> {
+    pub async fn start(dial: &DialKubelet, node: &str, mut job: Job) -> Result<Self, JobError> {
         let upgraded = timeout(CONNECT_TIMEOUT, upgrade(dial, node)).await.unwrap_or_else(|late| Err(late.into()));
         let stream =
             match upgraded.map_err(|error| JobError::Interrupted(format!("cannot reach node {node}: {error}")))? {
@@ -50,6 +50,7 @@ impl JobConnection {
                 Err(status) => return Err(JobError::Interrupted(format!("node {node} answers {status}"))),
             };
         let mut connection = Self { node: node.to_owned(), stream };
+        job.now = Some(jiff::Timestamp::now());
         connection.send(JobMessage::Start(job)).await?;
         Ok(connection)
     }

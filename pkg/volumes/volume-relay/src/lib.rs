@@ -6,6 +6,7 @@
 mod access;
 mod connection;
 mod locks;
+mod passwords;
 mod place;
 mod relay;
 mod shelf;

@@ -23,6 +23,7 @@ pub enum BackupPlace {
 pub(crate) fn from_bucket(error: offsite::Error) -> FileError {
     match error {
         offsite::Error::NotFound(location) => FileError::NotFound(location),
+        other if other.is_temporary() => FileError::Unavailable(other.to_string()),
         other => FileError::Failed(other.to_string()),
     }
 }
@@ -130,7 +131,7 @@ impl BackupPlace {
                     Ok(found) => keys::import(&mut secret, name, &found),
                     Err(error) => {
                         wrong_keys += usize::from(matches!(error, offsite::Error::WrongKey(_)));
-                        if wrong_keys == names.len() || matches!(error, offsite::Error::Timeout { .. }) {
+                        if wrong_keys == names.len() || error.is_temporary() {
                             return Err(from_bucket(error));
                         }
                         warnings.push(format!("claim {}: {error}", name.claim));

@@ -8,12 +8,13 @@ use client::ObjectKey;
 use k8s_openapi::api::core::v1::Secret;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use volume_api::catalogue::{BackupListing, BackupReader};
-use volume_api::files::{FileError, FileRequest, FileResult};
+use volume_api::files::{FileError, FileReply, FileRequest, FileResult};
 use volume_api::job::{
     CopyLimits, FileRoute, Job, JobDispatch, JobError, JobOutcome, JobTransport, Progress, RUNNING_HOOKS, Task,
 };
 use volume_api::job_thread;
 use volume_api::lines::ClusterLine;
+use volume_api::room::NO_SPACE;
 use volume_api::wire::JobMessage;
 
 use crate::access::BackupAccess;
@@ -41,7 +42,10 @@ pub struct VolumeRelay {
 }
 
 fn failed(error: FileError) -> JobError {
-    JobError::Failed(error.to_string())
+    match error {
+        FileError::Unavailable(message) => JobError::Interrupted(message),
+        other => JobError::Failed(other.to_string()),
+    }
 }
 
 async fn on_job_thread<T: Send + 'static>(
@@ -75,6 +79,16 @@ impl JobTransport for VolumeRelay {
             outcome
         })
         .await
+    }
+
+    async fn renew_passwords(&self, keys: &Secret) -> Result<(), JobError> {
+        if matches!(self.place, BackupPlace::Directory(_)) {
+            return Ok(());
+        }
+
+        let shelf = self.shelf();
+        let keys = keys.clone();
+        on_job_thread(async move { shelf.renew_passwords(&keys).await.map_err(failed) }).await
     }
 }
 
@@ -116,7 +130,7 @@ impl VolumeRelay {
         mut turn: Option<OwnedMutexGuard<()>>,
         progress: watch::Sender<Progress>,
     ) -> Result<JobOutcome, JobError> {
-        let job = |task| Job { task, limits: self.limits, cluster: Some(self.host.line().id) };
+        let job = |task| Job { task, limits: self.limits, cluster: Some(self.host.line().id), now: None };
         let mut second = None;
         match files {
             FileRoute::Node(node, served) => {
@@ -138,6 +152,9 @@ impl VolumeRelay {
                         Some(second) => ask(second, request).await?,
                         None => access.answer(request).await,
                     };
+                    if let Err(error @ FileError::Unavailable(_)) = reply {
+                        return Err(failed(error));
+                    }
                     connection.send(JobMessage::FileReply(reply)).await?;
                 }
                 _ => {}
@@ -155,10 +172,20 @@ async fn ask(connection: &mut JobConnection, request: FileRequest) -> Result<Fil
     let sent = connection.send(JobMessage::File(request)).await;
     loop {
         match connection.receive().await? {
+            // The worker then removes what it has sent.
+            JobMessage::FileReply(Err(FileError::Failed(message))) if message.contains(NO_SPACE) => {
+                return sent
+                    .map(|()| Err(FileError::Failed(format!("cannot write to {}", connection.failed(message)))));
+            }
             JobMessage::FileReply(Err(FileError::Failed(message))) | JobMessage::Done(Err(message)) => {
                 return Err(connection.failed(message));
             }
-            JobMessage::FileReply(reply) => return sent.map(|()| reply),
+            JobMessage::FileReply(mut reply) => {
+                if let Ok(FileReply { disk: Some(disk), .. }) = &mut reply {
+                    disk.node = Some(connection.node.clone());
+                }
+                return sent.map(|()| reply);
+            }
             _ => {}
         }
     }

@@ -72,6 +72,8 @@ impl BackupShelf {
             for (name, copies) in names.iter().zip(found) {
                 match copies {
                     Ok(copies) => contents.add(name, copies),
+                    // The repository may have the newest backup, so nobody may plan without it.
+                    Err(volume_copy::Error::Files(error @ FileError::Unavailable(_))) => return Err(error),
                     Err(error) => contents.unreadable.push((name.clone(), error.to_string())),
                 }
             }
@@ -115,7 +117,7 @@ impl ShelfContents {
     }
 
     fn judge(&mut self, lines: &LineView) {
-        self.backups.sort_stable_by_key(|it| (it.repository.claim.clone(), it.copy.backup.time));
+        self.backups.sort_stable_by_key(|it| (it.repository.claim.clone(), it.copy.backup.counter()));
         for of_claim in self.backups.chunk_by_mut(|a, b| a.repository.claim == b.repository.claim) {
             let origins = lines.origins(&of_claim.iter().map(|it| it.copy.backup.clone()).collect::<Vec<_>>());
             for (backup, origin) in of_claim.iter_mut().zip(origins) {
@@ -132,8 +134,8 @@ impl From<ShelfContents> for BackupListing {
         for ShelvedBackup { repository, copy, origin } in backups {
             let claim = &repository.claim;
             if let (BackupOrigin::Dropped, Some(line)) = (origin, copy.backup.line()) {
-                let why = "that line was dropped, or ran beside this cluster";
-                skipped.insert(format!("claim {claim}: backups of the line {} are skipped, because {why}", line.id));
+                let why = "that one was dropped, or ran beside this one";
+                skipped.insert(format!("claim {claim}: backups of the cluster {} are skipped, because {why}", line.id));
             }
 
             let Ok(description) = json::from_str(&copy.description) else {
@@ -145,7 +147,10 @@ impl From<ShelfContents> for BackupListing {
             };
             entries.push(BackupEntry {
                 repository,
+                id: copy.id,
                 time: copy.backup.time,
+                bytes: copy.bytes,
+                line: copy.backup.line().cloned(),
                 origin,
                 is_damaged: copy.backup.is_damaged,
                 description,

@@ -134,23 +134,11 @@ impl Reader {
 
     fn back_up(&self, hosts: &[Host]) -> anyhow::Result<()> {
         const STEP: &str = "5. Back up";
-        let line = self.follow(&hosts[0], STEP, 0, &[])?;
-        let recipient = line.split_whitespace().last().context("no public key is printed")?;
-        let settings = self.bucket.settings("unused");
-        let setting = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key)).context("no such setting");
-        // The bucket has no TLS, so the reader adds a line.
-        let words = [
-            ("S3_HOST", format!("{}\netcd-s3-insecure: true", setting("etcd-s3-endpoint: ")?)),
-            ("BUCKET", setting("etcd-s3-bucket: ")?.to_owned()),
-            ("ACCESS_KEY", setting("etcd-s3-access-key: ")?.to_owned()),
-            ("SECRET_KEY", setting("etcd-s3-secret-key: ")?.to_owned()),
-            ("PUBLIC_KEY", recipient.to_owned()),
-        ];
-        let words = words.each_ref().map(|(word, value)| (*word, value.as_str()));
-        self.follow(&hosts[0], STEP, 1, &words)?;
-        self.follow(&hosts[0], STEP, 2, &[])?;
-        self.follow(&hosts[0], STEP, 3, &[])?;
-        let drill = self.follow(&hosts[0], STEP, 4, &[])?;
+        let url = self.bucket.url();
+        let words = [("BUCKET_URL", &*url), ("ACCESS_KEY", "test"), ("SECRET_KEY", "a-secret")];
+        self.follow(&hosts[0], STEP, 0, &words)?;
+        self.follow(&hosts[0], STEP, 1, &[])?;
+        let drill = self.follow(&hosts[0], STEP, 2, &[])?;
         ensure!(drill.contains("A restore would work."), "{drill}");
         Ok(())
     }
@@ -158,7 +146,9 @@ impl Reader {
     fn restore(&self, server: &Host) -> anyhow::Result<()> {
         const STEP: &str = "6. Restore";
         self.follow(server, STEP, 0, &[])?;
-        self.follow(server, STEP, 1, &[])?;
-        self.until_served(server, (STEP, 2), BOTH_NOTES)
+        let listed = self.follow(server, STEP, 1, &[])?;
+        ensure!(listed.contains("coracle recover -n notes --recovery-key"), "the deletion is not listed: {listed}");
+        self.follow(server, STEP, 2, &[])?;
+        self.until_served(server, (STEP, 3), BOTH_NOTES)
     }
 }

@@ -1,65 +1,10 @@
 //! Helm 4, which uses server-side apply: a chart from `helm create` is installed, upgraded, rolled back and removed.
 
-use std::path::PathBuf;
-use std::process::Command;
-
-use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use anyhow::ensure;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
-use crate::host;
-
-/// Helm with a separate directory for its files, for one cluster.
-pub struct Helm {
-    dir: PathBuf,
-    kubeconfig: PathBuf,
-    namespace: &'static str,
-}
-
-impl Helm {
-    pub fn new(cluster: &Cluster, namespace: &'static str) -> anyhow::Result<Self> {
-        let dir = host::work_dir().join("helm").join(namespace);
-        let _ = std::fs::remove_dir_all(&dir);
-        std::fs::create_dir_all(&dir)?;
-        Ok(Self { dir, kubeconfig: cluster.kubeconfig.clone(), namespace })
-    }
-
-    pub fn run(&self, line: &str) -> anyhow::Result<String> {
-        let output = Command::new("helm")
-            .args(line.split(' '))
-            .current_dir(&self.dir)
-            .env("KUBECONFIG", &self.kubeconfig)
-            .env("HELM_NAMESPACE", self.namespace)
-            .envs(["CACHE", "CONFIG", "DATA"].map(|kind| (format!("HELM_{kind}_HOME"), self.dir.join(kind))))
-            .output()
-            .context("helm")?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "helm {line}: {} {}", error.trim(), text.trim());
-        Ok(text.into_owned())
-    }
-
-    fn json(&self, line: &str) -> anyhow::Result<Value> {
-        Ok(serde_json::from_str(&self.run(&format!("{line} --output json"))?)?)
-    }
-
-    /// Runs `helm create` and sets our image and port.
-    fn chart(&self) -> anyhow::Result<()> {
-        self.run("create web")?;
-        // The chart's test uses an image that does not exist here.
-        let test = self.dir.join("web/templates/tests/test-connection.yaml");
-        let text = std::fs::read_to_string(&test)?;
-        std::fs::write(&test, text.replace("image: busybox", "image: coracle.invalid/busybox:test"))?;
-        let values = "
-replicaCount: 2
-image: {repository: coracle.invalid/web, tag: v1}
-service: {port: 8080}
-";
-        std::fs::write(self.dir.join("ours.yaml"), values)?;
-        Ok(())
-    }
-}
+use crate::helm::Helm;
 
 pub fn life(cluster: &mut Cluster) -> anyhow::Result<()> {
     let helm = Helm::new(cluster, "helm")?;

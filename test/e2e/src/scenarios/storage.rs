@@ -2,9 +2,9 @@
 
 use anyhow::ensure;
 
-use super::helm::Helm;
 use super::in_namespace;
 use crate::cluster::Cluster;
+use crate::helm::Helm;
 use crate::host;
 
 const STARTS: &str = "-n database exec db-database-0 -- cat /var/lib/database/data/starts";

@@ -22,21 +22,70 @@ const COMMON_FLAGS: [&str; 13] = [
     "disable-agent",
 ];
 
+/// The recovery file or the machine's configuration gives these, and all flags of the bucket.
+const RARE_BACKUP_FLAGS: [&str; 6] =
+    ["config", "data-dir", "snapshot-dir", "node-name", "secrets-encryption-key-file", "line"];
+/// `coracle backup` and `recover` do the everyday work of the others.
+const COMMON_VOLUME_COMMANDS: [&str; 3] = ["ls", "move", "standby"];
+const AFTER_BACKUP: &str = "\
+`coracle recover` brings back an application, the data of a lost node, or everything.
+`coracle volume move` moves a claim's data to another node.
+For single steps, such as deleting a backup, see `coracle help snapshot` and `coracle help volume`.";
+
 pub(super) fn improve(cli: Command) -> Command {
     cli.mut_subcommands(|command| {
-        let is_long = ["server", "agent"].contains(&command.get_name());
-        with_examples(if is_long { shortened(command) } else { command }, "coracle")
+        let command = match command.get_name() {
+            "server" | "agent" => with_short_help(shortened(command, "", |flag| COMMON_FLAGS.contains(&flag))),
+            "recover" => with_short_help(shortened(command, "", is_common_for_backups)),
+            "backup" => with_short_help(hide_flags(command, is_common_for_backups))
+                .mut_subcommands(|inner| shortened(inner, "backup ", is_common_for_backups))
+                .after_help(AFTER_BACKUP),
+            "volume" => with_short_help(with_common_commands(command)),
+            "snapshot" => command.hide(true),
+            _ => command,
+        };
+        with_examples(command, "coracle")
     })
 }
 
-fn shortened(command: Command) -> Command {
-    let whole = command.get_after_help().cloned().unwrap_or_default();
-    let rest = format!("These are the common flags; `coracle help {}` lists all.", command.get_name());
-    let command = command.after_long_help(whole).after_help(rest).mut_args(|flag| {
-        let is_common = flag.get_long().is_some_and(|name| COMMON_FLAGS.contains(&name));
-        flag.hide_short_help(!is_common)
-    });
+fn is_common_for_backups(flag: &str) -> bool {
+    !flag.starts_with("etcd-s3") && !RARE_BACKUP_FLAGS.contains(&flag)
+}
 
+fn with_common_commands(volume: Command) -> Command {
+    let is_rare = |inner: &Command| !COMMON_VOLUME_COMMANDS.contains(&inner.get_name());
+    let row = |inner: &Command| {
+        format!("  {}\n          {}", inner.get_name(), inner.get_about().cloned().unwrap_or_default())
+    };
+    let rows = Vec::from_iter(volume.get_subcommands().filter(|inner| is_rare(inner)).map(row));
+
+    volume
+        .after_help(
+            "For backups, use `coracle backup` and `coracle recover`. `coracle help volume` lists more commands.",
+        )
+        .after_long_help(format!("Commands for single steps:\n{}", rows.join("\n")))
+        .mut_subcommands(|inner| if is_rare(&inner) { inner.hide(true) } else { inner })
+}
+
+fn hide_flags(command: Command, is_common: fn(&str) -> bool) -> Command {
+    command.mut_args(|flag| if flag.get_long().is_none_or(is_common) { flag } else { flag.hide_short_help(true) })
+}
+
+fn shortened(command: Command, parent: &str, is_common: fn(&str) -> bool) -> Command {
+    let whole = command.get_after_help().cloned().unwrap_or_default();
+    let mut rest = format!("These are the common flags; `coracle help {parent}{}` lists all.", command.get_name());
+    if has_own_examples(&command) {
+        rest = format!("{whole}\n\n{rest}");
+    }
+    hide_flags(command, is_common).after_long_help(whole).after_help(rest)
+}
+
+fn has_own_examples(command: &Command) -> bool {
+    command.get_after_help().is_some_and(|text| text.to_string().contains("Example"))
+}
+
+/// Lets `--help` mean `-h`.
+fn with_short_help(command: Command) -> Command {
     let help = Arg::new("help").short('h').long("help").help("Print help").action(ArgAction::HelpShort);
     command.disable_help_flag(true).arg(help.global(true).help_heading(None))
 }
@@ -44,9 +93,12 @@ fn shortened(command: Command) -> Command {
 fn with_examples(mut command: Command, parent: &str) -> Command {
     let name = format!("{parent} {}", command.get_name());
     let is_own = |line: &&str| line.strip_prefix(&name).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '));
-    let own: Vec<&str> = EXAMPLES.lines().filter(is_own).collect();
-    let has_own = command.get_after_help().is_some_and(|text| text.to_string().contains("Example"));
-    if own.is_empty() || has_own {
+    let is_hidden = |line: &str| {
+        let inner = line[name.len()..].split_whitespace().next().and_then(|word| command.find_subcommand(word));
+        inner.is_some_and(Command::is_hide_set)
+    };
+    let own: Vec<&str> = EXAMPLES.lines().filter(|line| is_own(line) && !is_hidden(line)).collect();
+    if own.is_empty() || has_own_examples(&command) {
         return command;
     }
 
@@ -81,6 +133,23 @@ mod tests {
             assert!(help(&format!("coracle help {role}")).contains("--max-pods") && !short.contains("--max-pods"));
         }
         assert!(help("coracle server remove --help").contains("Usage: coracle server remove"));
+    }
+
+    #[test]
+    fn the_single_steps_of_backups_come_only_on_request() {
+        let help = |line: &str| improve(Cli::command()).try_get_matches_from(line.split(' ')).unwrap_err().to_string();
+        for (short, long, word) in [
+            ("--help", "backup --help", "snapshot"),
+            ("volume --help", "help volume", "promote"),
+            ("backup test --help", "help backup test", "--etcd-s3-bucket"),
+            ("recover --help", "help recover", "--etcd-s3-bucket"),
+        ] {
+            assert_eq!(
+                [short, long].map(|line| help(&format!("coracle {line}")).contains(word)),
+                [false, true],
+                "{short}"
+            );
+        }
     }
 
     #[test]

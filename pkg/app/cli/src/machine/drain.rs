@@ -10,11 +10,6 @@ use kube::api::{Patch, PatchParams};
 
 use crate::volume::cluster::explain;
 
-pub fn is_ready(node: &Node) -> bool {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|one| one.type_ == "Ready" && one.status == "True")
-}
-
 pub async fn set_cordoned(client: &Client, node: &str, is_cordoned: bool) -> anyhow::Result<()> {
     let patch = Patch::Merge(json!({"spec": {"unschedulable": is_cordoned}}));
     Api::<Node>::all(client.clone()).patch(node, &PatchParams::default(), &patch).unread().await.map_err(explain)

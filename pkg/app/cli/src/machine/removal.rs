@@ -125,7 +125,7 @@ impl<'a> MachineRemoval<'a> {
         let Some(new) = self.successor else { return Ok(()) };
         ensure!(new != self.name, "a machine with the same name can join only after `coracle machine remove {new}`");
 
-        let has_node = self.node(new).await?.is_some_and(|node| drain::is_ready(&node));
+        let has_node = self.node(new).await?.is_some_and(|node| recovery::effects::machines::is_ready(&node));
         ensure!(has_node || !needs_node, "there is no Ready node {new:?}; let the new machine join first");
         if let Some(old) = member_named(servers, self.name) {
             let is_equal = member_named(servers, new).is_some_and(|new| new.reachable && (new.voter || !old.voter));

@@ -44,7 +44,7 @@ impl SoleData {
     /// `objects` has all PersistentVolumes.
     fn of(facts: &ClusterFacts, objects: &[PersistentVolume], node: &str) -> Self {
         let lasting = facts.volumes.iter().filter(|it| it.node == node && !it.is_ending() && !facts.is_ephemeral(it));
-        let volumes = lasting.map(describe).collect();
+        let volumes = lasting.filter(|it| !it.is_hand_written()).map(describe).collect();
         let mut data = Self {
             node: node.to_owned(),
             volumes,
@@ -73,7 +73,9 @@ impl SoleData {
             data.others.push(format!("{what} in {}", path_of(held).display()));
         }
 
-        for object in objects.iter().filter(|object| facts.volume(object.name()).is_none()) {
+        for object in
+            objects.iter().filter(|object| facts.volume(object.name()).is_none_or(LocalVolume::is_hand_written))
+        {
             if is_pinned_to(object, node) {
                 data.others.push(format!("the PersistentVolume {}, which Coracle cannot move", object.name()));
             }

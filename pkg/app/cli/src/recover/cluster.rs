@@ -6,55 +6,28 @@ use anyhow::{Context as _, bail, ensure};
 use backup::lineage::ReplacedCluster;
 use backup::restore::{self, cluster_in};
 use backup::{Archive, rehearsal};
+use backup_coverage::Coverage;
 use client::Cached as _;
 use cluster_settings::SettingValue;
 use component_base::clock::{Clock as _, SystemClock};
 use config::cluster_wide::RULES;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use membership::reset::describe_aside;
+use recovery::effects::journal::RecoveryJournal;
+use recovery::effects::machines::{self, OtherServers};
+use recovery::facts::{states, volumes};
+use recovery::plan::data::id_at;
+use recovery::{RecoveryError, RunningCluster, effects};
 
-use super::data::{self, DataPlan};
-use super::journal::RecoveryJournal;
-use super::machines::{self, OtherServers};
-use super::request::{RecoveryRequest, RunningCluster};
-use super::service;
-use super::{facts, promise, states};
+use super::request::RecoveryRequest;
+use super::running::ask_and_fill;
+use super::{report, service};
+use crate::coverage::{objects_in, report_workloads};
 use crate::local_service::LocalService;
 use crate::snapshot::source::SnapshotSource;
 
 const AGAIN: &str = "the recovery is not complete, and the same command goes on from here";
-
-/// Gives each claim of a running cluster that lacks its data the newest source.
-pub async fn fill(request: &RecoveryRequest, running: &RunningCluster) -> anyhow::Result<()> {
-    let plan = DataPlan::of_cluster(request, running, &data::new_id()).await?;
-    if plan.is_empty() && !running.is_rehearsal {
-        refuse_beside_other_line(request, running).await?;
-    }
-    ask_and_run(request, running, plan).await
-}
-
-/// An installation starts an empty cluster, in which nothing is missing.
-async fn refuse_beside_other_line(request: &RecoveryRequest, running: &RunningCluster) -> anyhow::Result<()> {
-    let Some(bucket) = &request.bucket else { return Ok(()) };
-    if let Some(other) = bucket.survey().await?.lines.current().iter().find(|line| line.id.0 != running.id) {
-        bail!(
-            "this cluster has no volumes, and the bucket has another one; `--line {}` replaces this one with it",
-            other.id
-        );
-    }
-    Ok(())
-}
-
-async fn ask_and_run(request: &RecoveryRequest, running: &RunningCluster, plan: DataPlan) -> anyhow::Result<()> {
-    plan.print(request);
-    if !plan.has_work() {
-        plan.check_refusals()?;
-        println!("No claim lacks its data.");
-        return Ok(());
-    }
-
-    if request.confirm()? { plan.run(request, running).await } else { plan.check_refusals() }
-}
 
 /// Replaces this machine's store, and goes on with [`complete`].
 pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> anyhow::Result<()> {
@@ -69,48 +42,54 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     server.check_settings()?;
     server.check_can_stop()?;
 
-    let mut found = states::named(request).await?;
+    let mut found = request.named_state(format!("coracle recover {}", request.goal()).trim_end()).await?;
     crate::snapshot::revocations::keep(&mut found, &request.options.source).await;
-    let keys = request.secret_keys(&found.archive)?;
+    let keys = request.context.secret_keys(&found.archive)?;
     if let Some(key) = export::unreadable(&found.archive.state, keys.clone()).first() {
-        bail!("{key} cannot be decrypted; if the servers had --secrets-encryption-key-file, give it here too");
+        bail!(RecoveryError::Undecryptable(key.clone()));
     }
     let nodes: Vec<Node> = states::objects(&found.archive, &keys, "nodes")?;
-    let others = OtherServers::find(request, &server, if request.options.rehearsal { &[] } else { &nodes }).await?;
+    let own = server.describe()?;
+    let others =
+        OtherServers::find(request.servers().await.ok(), &own, if request.options.rehearsal { &[] } else { &nodes });
     if old.is_none() && !request.options.dry_run {
         restore::refuse_others(&others.members).context("only a --rehearsal may run beside the old cluster")?;
     }
 
-    let plan = DataPlan::of_state(
-        request,
-        &facts::of_state(request, &found.archive, &keys, &server.setting("node-name")).await?,
-    );
+    let (plan, backups) = volumes::plan_state(&request.context, &found.archive, &own.name, request.time()).await?;
+    let mut objects = objects_in(&found.archive.state, &keys);
+    objects.set_backups(backups.entries.into_iter().map(|entry| entry.repository.volume));
     let settings = missing_settings(request, &server, &found.archive).await?;
     let mut journal = RecoveryJournal {
-        id: data::new_id(),
+        id: id_at(Timestamp::now()),
         goal: request.goal(),
         replaced,
         restored: None,
         was_blank: service::is_blank(data_dir),
         old_nodes: Some(nodes.iter().map(|node| node.name().to_owned()).collect()),
         promised: plan.promised.clone(),
+        ran: objects.running(),
     };
 
-    println!("This machine's server gets {}. Later changes of objects are lost.", states::describe(&found));
+    println!(
+        "This machine's server gets {}. Later changes of objects are lost.",
+        states::describe(&found.path, &found.archive)
+    );
     if !settings.is_empty() {
         println!("{} gets {}.", server.drop_in().display(), Vec::from_iter(settings.keys().cloned()).join(", "));
     }
-    others.print_fate(old.is_some());
+    print_fate(&others, old.is_some());
     print_rest(request, &server, &journal);
-    plan.print_refusals();
+    print!("{}", Coverage { covered: Vec::new(), ..Coverage::of(&objects) });
+    report::print_refusals(&plan);
     if !request.confirm()? {
-        return plan.check_refusals();
+        return Ok(plan.check_refusals()?);
     }
     crate::set_aside::review_older(data_dir, "server", !request.options.yes)?;
 
-    journal.save(request)?;
+    journal.save(request.data_dir())?;
     if let Some(old) = &old {
-        others.hand_over(old, &server, &found.archive).await.context(AGAIN)?;
+        others.hand_over(&request.context, old, &own, &found.archive).await.context(AGAIN)?;
     }
     server.stop().await.context(AGAIN)?;
     found.replaces = ended_lines(request, found.replaces.take(), replaced).await;
@@ -124,7 +103,7 @@ async fn ended_lines(
     planned: Option<Vec<ReplacedCluster>>,
     old: Option<u64>,
 ) -> Option<Vec<ReplacedCluster>> {
-    let (Some(bucket), Some(cluster)) = (&request.bucket, old) else { return planned };
+    let (Some(bucket), Some(cluster)) = (&request.context.bucket, old) else { return planned };
     let mut ended = planned?;
     // Without an answer, the restored server looks for itself.
     let survey = bucket.survey().await.ok()?;
@@ -154,6 +133,17 @@ fn replace_store(
     Ok(restored.owner.cluster)
 }
 
+fn print_fate(others: &OtherServers, can_hand_over: bool) {
+    let names = Vec::from_iter(others.members.iter().map(|member| member.name.as_str())).join(", ");
+    match can_hand_over {
+        _ if names.is_empty() => {}
+        true => println!("These servers stop, set their stores aside and join again: {names}."),
+        false => println!(
+            "These servers can join again, with `coracle machine rejoin` if they still have their stores: {names}."
+        ),
+    }
+}
+
 /// The part of the plan that follows the restore of the store.
 fn print_rest(request: &RecoveryRequest, server: &LocalService, journal: &RecoveryJournal) {
     let own = server.setting("node-name");
@@ -164,8 +154,8 @@ fn print_rest(request: &RecoveryRequest, server: &LocalService, journal: &Recove
         println!("These Nodes count as off and are deleted, unless they answer: {}.", others.join(", "));
     }
 
-    promise::print(&journal.promised, !journal.was_blank);
-    promise::warn_of_exceptions(&journal.promised, request.time());
+    report::print_promises(&journal.promised, !journal.was_blank);
+    report::warn_of_exceptions(&journal.promised, request.time());
     match request.time() {
         _ if journal.promised.is_empty() || request.options.rehearsal => {}
         Some(_) => {
@@ -189,12 +179,12 @@ async fn missing_settings(
             wanted.insert(key.to_owned(), value.clone());
         }
     }
-    let recorded = server::recorded_in(&archive.state, request.secret_keys(archive)?)?.values(&RULES);
+    let recorded = server::recorded_in(&archive.state, request.context.secret_keys(archive)?)?.values(&RULES);
     if let Some(file) = &request.options.secrets_encryption_key_file {
         wanted.insert("secrets-encryption-key-file".to_owned(), std::path::absolute(file)?.display().to_string());
     }
 
-    if let Some(bucket) = &request.bucket {
+    if let Some(bucket) = &request.context.bucket {
         let mut of_bucket = request.options.source.bucket.as_settings();
         let is_recorded = |(key, text): &(&str, String)| {
             RULES.are_equal(key, recorded.get(*key), Some(&SettingValue::new(vec![text.clone()])))
@@ -211,7 +201,7 @@ async fn missing_settings(
             if bucket.survey().await?.has_log(archive.header.cluster.unwrap_or_default()) {
                 of_bucket.push(("log-archive", true.to_string()));
             }
-            if !request.backup_place().repositories().await?.is_empty() {
+            if !request.context.backup_place().repositories().await?.is_empty() {
                 of_bucket.push(("volume-backups", true.to_string()));
             }
         }
@@ -228,9 +218,9 @@ pub async fn resume(request: &RecoveryRequest, journal: RecoveryJournal) -> anyh
     if journal.old_nodes.is_none()
         && let Ok(running) = request.connect().await
     {
-        let plan = DataPlan::of_cluster(request, &running, &journal.id).await?;
-        ask_and_run(request, &running, plan).await?;
-        return if request.options.dry_run { Ok(()) } else { journal.end(request) };
+        let plan = volumes::plan_cluster(&request.context, &running, &journal.id, request.time()).await?;
+        ask_and_fill(request, &running, &plan).await?;
+        return if request.options.dry_run { Ok(()) } else { finish(request, &running, journal).await };
     }
 
     let server = LocalService::find(request)?;
@@ -244,20 +234,29 @@ async fn complete(
     server: &LocalService,
     mut journal: RecoveryJournal,
 ) -> anyhow::Result<()> {
-    journal.save(request)?;
+    journal.save(request.data_dir())?;
     let running = server.start(request, journal.was_blank).await?;
     ensure!(Some(running.id) == journal.restored, "--kubeconfig names another cluster than the restored one");
 
     let old_nodes = journal.old_nodes.take().unwrap_or_default();
-    machines::gather(request, &running, server, &old_nodes, journal.was_blank).await?;
-    journal.save(request)?;
+    machines::gather(&request.context, &running, &server.describe()?, &old_nodes, journal.was_blank).await?;
+    journal.save(request.data_dir())?;
 
-    let plan = DataPlan::of_cluster(request, &running, &journal.id).await?;
-    plan.print_refusals();
+    let plan = volumes::plan_cluster(&request.context, &running, &journal.id, request.time()).await?;
+    report::print_refusals(&plan);
     plan.check_keeps(&journal.promised, request.time())?;
-    plan.run(request, &running).await?;
+    effects::data::run(&request.context, &running.client, &plan).await?;
+    finish(request, &running, journal).await
+}
 
-    journal.end(request)?;
-    println!("The {} is complete.", if running.is_rehearsal { "rehearsal" } else { "recovery" });
-    Ok(())
+async fn finish(request: &RecoveryRequest, running: &RunningCluster, journal: RecoveryJournal) -> anyhow::Result<()> {
+    report::until_interrupted(async {
+        let stranded = report_workloads(&running.client, &journal.ran).await?;
+        journal.end(request.data_dir())?;
+
+        let noun = if running.servers.rehearsal { "rehearsal" } else { "recovery" };
+        println!("The {noun} is complete{}.", if stranded == 0 { "" } else { ", except for the workloads above" });
+        Ok(())
+    })
+    .await
 }

@@ -1,25 +1,17 @@
-//! `coracle recover`: brings back a namespace, a moment, missing data, or the whole cluster on a blank machine.
-//!
-//! `volume_plan` chooses the data, and the controller does the work. Each step compares the cluster with its goal, so a
-//! second run goes on where the first one ended.
+//! `coracle recover`: turns the flags into a request for the crate `recovery`, prints its plan, and asks.
 
 mod cluster;
-mod data;
-mod facts;
-mod journal;
-mod machines;
-mod namespace;
-mod promise;
+mod report;
 mod request;
+mod running;
 mod service;
-mod states;
 
 use anyhow::{Context as _, bail, ensure};
 use backup::rehearsal;
 use config::recover::RecoverOptions;
 use futures::future::LocalBoxFuture;
+use recovery::effects::journal::RecoveryJournal;
 
-use self::journal::RecoveryJournal;
 use self::request::RecoveryRequest;
 
 pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
@@ -27,24 +19,30 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
         let request = RecoveryRequest::open(options)?;
         let options = &request.options;
         let running = request.connect().await;
+        if let Some(name) = &request.application {
+            let running = running.with_context(|| format!("{name} needs a running cluster"))?;
+            return running::application(&request, &running, name).await;
+        }
         if let Some(name) = &options.namespace {
             let running = running.context("--namespace needs a running cluster")?;
-            return namespace::recover(&request, &running, name).await;
+            return running::namespace(&request, &running, name).await;
         }
 
         if options.rehearsal {
             ensure!(
-                running.as_ref().map_or(true, |running| running.is_rehearsal) && service::is_spare(request.data_dir())?,
+                running.as_ref().map_or(true, |running| running.servers.rehearsal)
+                    && service::is_spare(request.data_dir())?,
                 "--rehearsal needs a spare machine, but this one belongs to a cluster"
             );
         }
-        if let Some(journal) = RecoveryJournal::unfinished(&request)? {
+        if let Some(journal) = RecoveryJournal::unfinished(request.data_dir(), &request.goal())? {
             return cluster::resume(&request, journal).await;
         }
 
         let names_a_state = request.time().is_some() || options.source.file.is_some() || options.source.line.is_some();
         match running {
-            Ok(running) if !names_a_state => cluster::fill(&request, &running).await,
+            Ok(running) if !names_a_state => running::fill(&request, &running).await,
+            Ok(running) if request.chooses(running.id) => running::keep(&request, &running).await,
             Err(error) if !names_a_state && options.source.to.is_none() && !service::is_blank(request.data_dir()) => {
                 bail!("{error:#}. Start the server, or give --to latest to replace its data with the newest backup")
             }

@@ -1,63 +1,98 @@
 //! The flags of a recovery, with the bucket, the key and the cluster that they name.
 
 use std::io::IsTerminal as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use admin_api::paths::{SERVERS_PATH, SNAPSHOTS_PATH};
 use admin_api::servers::ServerList;
 use admin_api::snapshots::SnapshotList;
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use backup::Archive;
 use backup::keeper::snapshot_directory;
-use client::{Client, raw};
+use backup::replay::MissingHistory;
+use clap::error::ErrorKind;
+use client::raw;
 use config::joining::AdminOptions;
-use config::offsite::read_recovery_key;
+use config::offsite::{RestorePoint, read_recovery_key};
 use config::recover::RecoverOptions;
+use import::ClusterApi;
 use jiff::Timestamp;
-use offsite::{Bucket, RecoveryKey};
-use volume_relay::BackupPlace;
+use offsite::lines::LineId;
+use recovery::facts::states::{self, SavedState};
+use recovery::plan::objects::{ObjectName, shell_word};
+use recovery::{RecoveryContext, RunningCluster};
 
+use super::report::TerminalObserver;
+use super::service;
 use crate::admin;
-use crate::snapshot::source::open_bucket;
+use crate::snapshot::source::{SnapshotSource, open_bucket, read_and_warn};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
 pub struct RecoveryRequest {
     pub options: RecoverOptions,
-    pub bucket: Option<Bucket>,
-    pub key: Option<RecoveryKey>,
+    /// What the positional word names, unless that is a snapshot.
+    pub application: Option<ObjectName>,
+    pub context: RecoveryContext,
 }
 
-/// A cluster whose server is ready.
-pub struct RunningCluster {
-    pub client: Client,
-    pub id: u64,
-    pub is_rehearsal: bool,
+/// Takes the application out of the options, and checks the flags that depend on it.
+fn take_application(options: &mut RecoverOptions) -> Result<Option<ObjectName>, &'static str> {
+    let source = &mut options.source;
+    let word = source.file.as_ref().filter(|path| !path.exists() || path.is_dir()).and_then(|path| path.to_str());
+    let application = word.and_then(|word| ObjectName::parse(options.namespace.as_deref(), word));
+    if application.is_some() {
+        source.file = None;
+        if options.rehearsal {
+            return Err("--rehearsal takes the whole cluster; --into NAMESPACE tries one application");
+        }
+        if source.to.is_some_and(|to| to.0.is_none()) {
+            return Err("an application needs no --to latest; leave it out, or give a time");
+        }
+        if source.to.is_some() && options.version.is_some() {
+            return Err("give either --to or --version");
+        }
+        return Ok(application);
+    }
+
+    if options.into.is_some() {
+        return Err("--into needs an application, as in: coracle recover -n shop release/wiki --into trial");
+    }
+    if source.file.is_some() && (source.to.is_some() || source.line.is_some() || options.version.is_some()) {
+        return Err("a snapshot cannot be used with --to or --version; an application has the form KIND/NAME");
+    }
+    if let Some(id) = &options.version {
+        let wrong =
+            "--version: not the ID of a cluster; for a claim, run: coracle recover -n NAMESPACE pvc/NAME --version ID";
+        source.line = Some(id.parse().map_err(|_| wrong)?);
+    }
+    Ok(None)
 }
 
 impl RecoveryRequest {
     pub fn open(mut options: RecoverOptions) -> anyhow::Result<Self> {
+        let application = take_application(&mut options)
+            .unwrap_or_else(|why| clap::Error::raw(ErrorKind::ArgumentConflict, format!("{why}\n")).exit());
         options.source.bucket.is_read_only = true;
         options.places.data_dir = std::path::absolute(&options.places.data_dir).context("--data-dir")?;
-        let bucket = open_bucket(&options.source.bucket)?;
-        let key = options.source.recovery_key.as_deref().map(read_recovery_key).transpose()?;
+        let context = RecoveryContext {
+            snapshots: snapshot_directory(&options.places.data_dir, options.places.snapshot_dir.as_deref()),
+            bucket: open_bucket(&options.source.bucket)?,
+            key: options.source.recovery_key.as_deref().map(read_recovery_key).transpose()?,
+            line: options.source.line,
+            secret_key_file: options.secrets_encryption_key_file.clone(),
+            machine_is_off: options.machine_is_off,
+            observer: Box::new(TerminalObserver),
+        };
 
-        let request = Self { options, bucket, key };
+        let request = Self { options, application, context };
         ensure!(request.time() <= Some(Timestamp::now()), "--to: that time has not come yet");
         Ok(request)
     }
 
     pub fn data_dir(&self) -> &Path {
         &self.options.places.data_dir
-    }
-
-    pub fn snapshot_directory(&self) -> PathBuf {
-        snapshot_directory(self.data_dir(), self.options.places.snapshot_dir.as_deref())
-    }
-
-    pub fn backup_place(&self) -> BackupPlace {
-        BackupPlace::new(self.bucket.clone().map(Into::into), self.snapshot_directory())
     }
 
     /// The moment to which objects and data go back. `None` asks for the newest data.
@@ -71,13 +106,55 @@ impl RecoveryRequest {
         let parts = [
             source.file.as_ref().map(|file| file.display().to_string()),
             self.time().map(|time| format!("--to {time}")),
-            source.line.map(|line| format!("--line {line}")),
+            source
+                .line
+                .map(|line| format!("--{} {line}", if self.options.version.is_some() { "version" } else { "line" })),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join(" ")
     }
 
-    pub fn secret_keys(&self, archive: &Archive) -> anyhow::Result<pki::SecretKeys> {
-        Ok(pki::KeySet::secret_keys_in(&archive.files, self.options.secrets_encryption_key_file.as_deref())?)
+    /// Whether the command only chooses this cluster among those of the bucket.
+    pub fn chooses(&self, cluster: u64) -> bool {
+        self.options.version.is_some() && self.options.source.to.is_none() && self.context.line == Some(LineId(cluster))
+    }
+
+    /// The end of a printed command that needs the same key as this one.
+    pub fn key_flag(&self) -> String {
+        let file = self.options.source.recovery_key.as_ref();
+        file.map(|file| format!(" --recovery-key {}", shell_word(&file.to_string_lossy()))).unwrap_or_default()
+    }
+
+    /// The state that the flags name, or the newest one.
+    pub async fn named_state(&self, command: &str) -> anyhow::Result<SnapshotSource> {
+        let directory = &self.context.snapshots;
+        let mut source = self.options.source.clone();
+        if source.file.is_none() && self.context.lacks_key() {
+            bail!("backups in the bucket are encrypted. {}", key_advice(command));
+        }
+        if source.file.is_none() && source.line.is_none() && self.context.bucket.is_none() {
+            let is_early_enough = |archive: &Archive| {
+                self.time().is_none_or(|time| archive.header.created.cast_signed() < time.as_second())
+            };
+            let Some(SavedState { path, archive }) = states::newest_local(&self.context, 0, &is_early_enough)? else {
+                bail!("{} has no such snapshot, and no bucket is set. {}", directory.display(), key_advice(command));
+            };
+            return Ok(SnapshotSource { path, archive, replaces: None });
+        }
+
+        let found = read_and_warn(&source, directory).await;
+        if let Err(error) = &found
+            && let Some(offsite::Error::Missing(MissingHistory::Ended(end))) = error.downcast_ref()
+        {
+            eprintln!("warning: the bucket's last state before that time is of {end:.0}");
+            source.to = Some(RestorePoint(Some(*end)));
+            return read_and_warn(&source, directory).await;
+        }
+        match (&source.file, &self.options.namespace) {
+            (Some(file), Some(_)) if !file.exists() => found.context(
+                "cannot read that snapshot (an application has the form release/NAME, deployment/NAME or pvc/NAME)",
+            ),
+            _ => found,
+        }
     }
 
     fn admin(&self) -> AdminOptions {
@@ -90,12 +167,14 @@ impl RecoveryRequest {
     }
 
     pub async fn connect(&self) -> anyhow::Result<RunningCluster> {
-        let is_rehearsal = self.servers().await?.rehearsal;
+        let servers = self.servers().await?;
         let client = admin::connect(&self.admin()).await?;
         in_time(async { raw::get(&client, "/readyz").await.ok().context("the server is not ready") }).await?;
 
         let snapshots: SnapshotList = in_time(admin::get(&self.admin(), SNAPSHOTS_PATH)).await?;
-        Ok(RunningCluster { client, id: snapshots.cluster.unwrap_or_default(), is_rehearsal })
+        let api = ClusterApi::connect(&self.options.places.kubeconfig).await?;
+        let is_local = !service::is_blank(self.data_dir());
+        Ok(RunningCluster { client, api, id: snapshots.cluster.unwrap_or_default(), servers, is_local })
     }
 
     /// Asks about the printed plan. Returns false for a dry run, and fails unless the answer is yes.
@@ -111,6 +190,12 @@ impl RecoveryRequest {
         }
         Ok(true)
     }
+}
+
+pub fn key_advice(command: &str) -> String {
+    format!(
+        "The bucket's history needs the recovery file of `coracle backup setup`:\n  {command} --recovery-key recovery.key"
+    )
 }
 
 async fn in_time<T>(request: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {

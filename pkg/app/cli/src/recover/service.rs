@@ -11,9 +11,11 @@ use component_base::durable;
 use config::config_file::drop_in_directory;
 use config::invocation::ServiceInvocation;
 use config::{files, unit};
+use recovery::RunningCluster;
+use recovery::effects::machines::OwnServer;
 use serde_json::Value;
 
-use super::request::{RecoveryRequest, RunningCluster};
+use super::request::RecoveryRequest;
 use crate::local_service::LocalService;
 
 const UNIT: &str = "coracle.service";
@@ -71,6 +73,16 @@ impl LocalService {
         Ok(())
     }
 
+    pub fn describe(&self) -> anyhow::Result<OwnServer> {
+        Ok(OwnServer {
+            name: self.setting("node-name"),
+            data_dir: self.data_dir(),
+            api_port: self.setting("https-listen-port").parse().context("--https-listen-port")?,
+            peer_port: self.setting("peer-port").parse().context("--peer-port")?,
+            has_node: self.setting("disable-agent") != "true",
+        })
+    }
+
     pub fn is_given(&self, key: &str) -> bool {
         self.settings.values.get(key).is_some_and(|value| value.is_given)
     }
@@ -84,6 +96,10 @@ impl LocalService {
         if added.is_empty() {
             return Ok(());
         }
+
+        let mut added = added.clone();
+        let config = PathBuf::from(self.setting("config"));
+        config::recovery_file::keep_files(&mut added, config.parent().unwrap_or(&config))?;
 
         let file = self.drop_in();
         let earlier = if file.exists() { fs::read_to_string(&file)? } else { String::new() };

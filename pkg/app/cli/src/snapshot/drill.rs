@@ -1,9 +1,10 @@
-//! `coracle snapshot drill`: a restore into a scratch directory. It only reads from the bucket, and starts no server.
+//! `coracle backup test` and `snapshot drill`: a restore into a scratch directory. It only reads from the bucket, and starts no server.
 
 use std::path::Path;
 use std::pin::pin;
 
 use anyhow::{Context as _, bail};
+use backup_coverage::Coverage;
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::task::spawn_blocking;
 use config::offsite::RestorePoint;
@@ -15,7 +16,7 @@ use serde::Serialize;
 use volume_relay::BackupPlace;
 
 use super::source::{self, SnapshotSource};
-use super::volume_drill::{DrilledVolume, VolumeDrill};
+use super::volume_drill::{DrilledVolume, VolumeDrill, check_whole};
 use crate::restore::format_time;
 
 /// The result of a drill. Numbers are zero, and texts null, if nothing could be restored.
@@ -33,6 +34,7 @@ struct DrillReport {
     notes: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     volumes: Vec<DrilledVolume>,
+    coverage: Coverage,
     #[serde(skip)]
     age_seconds: u64,
 }
@@ -92,15 +94,17 @@ async fn restore_and_check(
     let kept = options.keep.clone();
     let work = move || {
         let objects = backup::lineage::count_objects(&archive.state);
+        // The restored rehearsal has no Nodes.
+        let workloads = crate::coverage::objects_in(&archive.state, &keys);
         let restore = |directory: &Path| backup::drill::restore_and_open((&path, archive), replaces, directory, now);
         let state = match kept {
             Some(directory) => restore(&directory)?,
             None => restore(tempfile::tempdir().context("cannot create a scratch directory (TMPDIR)")?.path())?,
         };
         let volumes = VolumeDrill::of(|resource| export::objects_of(&state, keys.clone(), resource));
-        anyhow::Ok((objects, export::unreadable(&state, keys), volumes))
+        anyhow::Ok((objects, export::unreadable(&state, keys), volumes, workloads))
     };
-    let (objects, unreadable, volumes) = spawn_blocking(work).await??;
+    let (objects, unreadable, volumes, mut workloads) = spawn_blocking(work).await??;
     if futures::poll!(&mut signal).is_ready() {
         bail!("cancelled");
     }
@@ -115,13 +119,16 @@ async fn restore_and_check(
             unreadable.len()
         );
     }
-    if options.skip_volumes {
-        return Ok(());
+
+    if !options.skip_volumes {
+        let run = volumes.run(&header, &place, &options.source, &mut report.volumes, &mut report.notes);
+        tokio::select! {
+            backed_up = run => workloads.set_backups(backed_up?),
+            _ = signal => bail!("cancelled"),
+        }
     }
-    tokio::select! {
-        outcome = volumes.run(&header, &place, &options.source, &mut report.volumes, &mut report.notes) => outcome,
-        _ = signal => bail!("cancelled"),
-    }
+    report.coverage = Coverage::of(&workloads);
+    check_whole(&report.volumes)
 }
 
 fn print(report: &DrillReport, kept: Option<&Path>) {
@@ -134,12 +141,16 @@ fn print(report: &DrillReport, kept: Option<&Path>) {
         println!("Restored {result}.");
         println!("The store opens, all objects parse, and all Secrets decrypt. A restore would work.");
         if report.volumes.is_empty() {
-            println!("This concerns only the objects: the drill has read no backup of a volume.");
+            println!("This concerns only the objects: no backup of a volume was read.");
         }
     } else {
         println!("The drill failed. It could read {result}.");
     }
     report.volumes.iter().for_each(|volume| println!("{volume}"));
+    if report.ok && !report.coverage.gaps.is_empty() {
+        println!("But it would not bring back everything that the workloads need.");
+    }
+    print!("{}", Coverage { covered: Vec::new(), ..report.coverage.clone() });
     if let Some(directory) = kept {
         println!("The data is in {}. It has the cluster's keys.", directory.display());
         println!("A server on it is a rehearsal: it only reads the bucket, and knows none of the old Nodes.");

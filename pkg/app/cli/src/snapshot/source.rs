@@ -12,7 +12,8 @@ use indicatif::ProgressBar;
 use offsite::moment::{self, DamageReport, FetchedArchive, RestoreTarget};
 use offsite::{Bucket, RecoveryKey, without_ending};
 
-const NO_BUCKET: &str = "no bucket is set: give --etcd-s3 and its flags, or a --config with them";
+const NO_BUCKET: &str =
+    "no bucket is set: give the recovery file of `coracle backup setup`, or --etcd-s3 and its flags";
 
 pub fn open_bucket(options: &BucketOptions) -> anyhow::Result<Option<Bucket>> {
     if options.etcd_s3 {

@@ -48,8 +48,7 @@ pub struct VolumeDrill {
 impl VolumeDrill {
     /// `objects_of` returns the objects of a resource.
     pub fn of(objects_of: impl Fn(&str) -> Vec<Value>) -> Self {
-        let local =
-            |object| LocalVolume::of(apimachinery::json::from_value(&object).ok()?).ok().filter(LocalVolume::is_bound);
+        let local = |object| LocalVolume::of(apimachinery::json::from_value(&object).ok()?).ok();
         let is_key =
             |it: &Value| it["metadata"]["namespace"] == keys::NAMESPACE && it["metadata"]["name"] == keys::SECRET;
         Self {
@@ -61,6 +60,7 @@ impl VolumeDrill {
         }
     }
 
+    /// Returns the names of the volumes that have a backup.
     pub async fn run(
         &self,
         header: &SnapshotHeader,
@@ -68,20 +68,24 @@ impl VolumeDrill {
         source: &SourceOptions,
         results: &mut Vec<DrilledVolume>,
         notes: &mut Vec<String>,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Vec<String>> {
         if self.volumes.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
 
         let mut names = place.repositories().await?;
-        names.retain(|name| self.volumes.iter().any(|volume| volume.claim == name.claim));
+        let (bound, released): (Vec<_>, Vec<_>) = self.volumes.iter().partition(|volume| volume.is_bound());
+        let released = released.into_iter().filter(|volume| names.contains(&volume.repository()));
+        let mut backed_up = Vec::from_iter(released.map(|volume| volume.name.clone()));
+
+        names.retain(|name| bound.iter().any(|volume| volume.claim == name.claim));
         let secret = if names.is_empty() { Secret::default() } else { self.passwords(place, source, notes).await? };
         let shelf =
             BackupShelf { place: place.clone(), lineage: ClusterLine::restored_from(header.cluster, &header.earlier) };
         let mut contents = shelf.contents(&names, &secret).await?;
         notes.append(&mut contents.warnings);
 
-        for volume in &self.volumes {
+        for volume in bound {
             let checked = match newest_backup(volume, &contents, place) {
                 Ok(Some(copy)) => verify(place, &volume.repository(), &secret, copy).await.map(|()| copy),
                 Ok(None) if volume.record.is_excluded => continue,
@@ -100,13 +104,8 @@ impl VolumeDrill {
             });
         }
 
-        let damaged: Vec<&str> = results.iter().filter(|it| it.problem.is_some()).map(|it| it.claim.as_str()).collect();
-        ensure!(
-            damaged.is_empty(),
-            "the data of these claims cannot be restored: {}; `coracle volume backup --verify` stores it anew",
-            damaged.join(", ")
-        );
-        Ok(())
+        backed_up.extend(results.iter().filter(|it| it.problem.is_none()).map(|it| it.volume.clone()));
+        Ok(backed_up)
     }
 
     async fn passwords(
@@ -125,6 +124,16 @@ impl VolumeDrill {
     }
 }
 
+pub fn check_whole(results: &[DrilledVolume]) -> anyhow::Result<()> {
+    let damaged: Vec<&str> = results.iter().filter(|it| it.problem.is_some()).map(|it| it.claim.as_str()).collect();
+    ensure!(
+        damaged.is_empty(),
+        "the data of these claims cannot be restored: {}; `coracle backup now --verify` stores it anew",
+        damaged.join(", ")
+    );
+    Ok(())
+}
+
 /// The backup that a restore would take. `None` if the volume has none, and should have none.
 fn newest_backup<'a>(
     volume: &LocalVolume,
@@ -136,11 +145,15 @@ fn newest_backup<'a>(
         bail!("{why}");
     }
 
-    let newest = contents.backups.iter().rfind(|it| it.repository == name && it.origin != BackupOrigin::Dropped);
+    let own = || contents.backups.iter().filter(|it| it.repository == name && it.origin != BackupOrigin::Dropped);
+    let newest = own().max_by_key(|it| it.copy.backup.counter());
     let state = &volume.record.backup;
     if !volume.record.is_excluded {
-        let recorded = state.last.as_ref().map(|copy| copy.time);
-        ensure!(newest.map(|it| it.copy.backup.time) >= recorded, "{} lacks it", place.location(""));
+        if let Some(recorded) = &state.last {
+            let mut stored = own().map(|it| &it.copy.backup);
+            let has_it_or_later = stored.any(|it| it.time == recorded.time || it.counter() >= recorded.counter());
+            ensure!(has_it_or_later, "{} lacks it", place.location(""));
+        }
         ensure!(newest.is_some() || !state.is_expected, "the volume is without a backup");
     }
     Ok(newest.map(|backup| &backup.copy))

@@ -24,11 +24,13 @@ use volume_relay::{BackupPlace, BackupShelf, ShelvedBackup};
 
 use super::cluster::{VolumeCluster, explain};
 use crate::output::print_table;
-use crate::snapshot::volume_place::place;
+use crate::snapshot::volume_place::{elsewhere, place};
 
 pub struct BackupCatalogue {
     pub place: BackupPlace,
     pub repositories: Vec<RepositoryName>,
+    /// Says where the backups are, if this machine cannot read them.
+    pub elsewhere: Option<String>,
     lineage: ClusterLine,
     secret: Secret,
     is_rehearsal: bool,
@@ -84,7 +86,8 @@ impl BackupCatalogue {
         let info = raw::get(client, admin_api::paths::CONFIG_PATH).await.map_err(explain)?;
         let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.lineage;
         let lineage = ClusterLine::new(known.cluster, &known.earlier);
-        Ok(Self { place, repositories, lineage, secret, is_rehearsal: bucket.is_read_only })
+        let elsewhere = if repositories.is_empty() { elsewhere(client, &place, &options.data_dir).await } else { None };
+        Ok(Self { place, repositories, elsewhere, lineage, secret, is_rehearsal: bucket.is_read_only })
     }
 
     fn shelf(&self) -> BackupShelf {
@@ -106,10 +109,14 @@ impl BackupCatalogue {
             eprintln!("warning: claim {}: {why}", name.claim);
         }
 
+        if let Some(elsewhere) = &self.elsewhere {
+            eprintln!("warning: {elsewhere}");
+        }
+
         if output == ListFormat::Json {
             let rows: Vec<_> = found.backups.iter().map(|backup| self.json_row(backup)).collect();
             println!("{}", serde_json::to_string_pretty(&rows)?);
-        } else {
+        } else if self.elsewhere.is_none() {
             let head = ["NAMESPACE", "CLAIM", "TIME", "SIZE", "METHOD", "VOLUME", "ID", "KIND", "STATE"];
             print_table(head, found.backups.iter().map(table_row));
         }
@@ -161,7 +168,7 @@ impl BackupCatalogue {
         let lines = self.shelf().lines().await?;
         if let Some(other) = backups.iter().find(|backup| !lines.lets_person_delete(&backup.copy.backup)) {
             bail!(
-                "the backup {} belongs to another line that still counts; see `coracle snapshot lines`",
+                "the backup {} belongs to another copy of this cluster that still counts; see `coracle status`",
                 other.copy.id
             );
         }

@@ -18,7 +18,7 @@ pub fn volume() -> LocalVolume {
 
 pub fn live() -> HeldData {
     let stamp = Some(volume().stamp(DataVersion::default()));
-    HeldData { location: volume().location(), role: DataRole::Live, stamp, is_empty: false }
+    HeldData { location: volume().location(), role: DataRole::Live, stamp, is_empty: false, born: None }
 }
 
 /// With `None`, the node `a` does not answer.

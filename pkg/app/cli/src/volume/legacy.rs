@@ -17,7 +17,7 @@ use super::cluster::explain;
 use super::follow;
 use super::progress::Tally;
 
-const TOO_OLD: &str = "the server that leads the controllers cannot do this; upgrade all servers first";
+pub const TOO_OLD: &str = "the server that leads the controllers cannot do this; upgrade all servers first";
 
 pub async fn run(
     client: &Client,

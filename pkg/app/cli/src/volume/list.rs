@@ -5,6 +5,7 @@ use std::fmt;
 use client::ObjectKey;
 use config::snapshots::ListFormat;
 use jiff::Timestamp;
+use volume_api::data_report::restore_command;
 use volume_api::record::CopyState;
 use volume_api::report::age;
 use volume_api::volume::LocalVolume;
@@ -51,13 +52,17 @@ pub async fn print(cluster: &VolumeCluster, output: ListFormat) -> anyhow::Resul
 
     let table = rows.iter().enumerate().map(|(index, row)| table_row(row, volumes.get(index), facts.now));
     print_table(["NAMESPACE", "CLAIM", "NODE", "BACKUP", "STANDBY", "STATE"], table);
-    for VolumeRow { namespace, claim, problems, mut notes, old_directories, .. } in rows {
+    for (index, VolumeRow { namespace, claim, problems, mut notes, old_directories, .. }) in
+        rows.into_iter().enumerate()
+    {
         for old in old_directories.iter().filter(|old| old.is_set_aside) {
             let until = old
                 .remove_at
                 .map_or("you remove it with `coracle volume prune`".to_owned(), apimachinery::time::format);
+            let id = volumes.get(index).and_then(|volume| survey::version_id(&facts, volume, old));
+            let command = restore_command(&ObjectKey::new(&namespace, &claim), id.as_deref().unwrap_or("ID"));
             notes.push(format!(
-                "old data of {namespace}/{claim} is in {} on {} until {until}",
+                "another version of {namespace}/{claim} is in {} on {}; `{command}` restores it, until {until}",
                 old.path.display(),
                 old.node
             ));

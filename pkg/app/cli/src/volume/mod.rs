@@ -11,10 +11,11 @@ pub(crate) mod list;
 pub(crate) mod operations;
 mod progress;
 mod prune;
-mod records;
+pub(crate) mod records;
 pub(crate) mod requests;
 mod restore;
 mod row;
+pub(crate) mod versions;
 
 use config::joining::AdminOptions;
 use config::volumes::{VolumeArguments, VolumeCommand};

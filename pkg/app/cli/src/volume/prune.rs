@@ -109,6 +109,11 @@ fn obstacle(facts: &ClusterFacts, objects: &[PersistentVolume], held: &HeldData)
         Some(DataVerdict::Present) if volume.record.writes_lost.is_some() => {
             Some("it may have the lost writes, which nobody has acknowledged")
         }
+        Some(DataVerdict::Present)
+            if volume.record.old_directories.iter().any(|old| old.was_passed_over && old.path == path_of(held)) =>
+        {
+            Some("it may have writes that its claim lacks, which nobody has acknowledged")
+        }
         Some(DataVerdict::Present) => None,
         Some(_) => Some("the present data of its claim is missing, in doubt or out of reach"),
     }

@@ -16,7 +16,7 @@ use volume_api::record::Beginning;
 use volume_api::standby::{INTERVAL, PARAMETERS, StandbySettings, StandbySettingsError};
 use volume_api::volume::{self, LocalVolume};
 use volume_api::volume_operation::OperationSpec;
-use volume_plan::disks::{self, DataVerdict};
+use volume_plan::disks::{self, DataVerdict, StandbyCopy};
 use volume_plan::survey;
 use volume_plan::{ClusterFacts, observe};
 
@@ -107,6 +107,10 @@ fn standby_annotation(
 
 pub async fn standby(cluster: &VolumeCluster, options: &StandbyOptions) -> anyhow::Result<()> {
     let change = |volume: &mut LocalVolume| {
+        if volume.is_hand_written() {
+            return Err("a hand-written volume cannot have a standby copy".to_owned());
+        }
+
         let annotations = volume.object.metadata.annotations.get_or_insert_default();
         let Some(settings) = standby_annotation(annotations.get(STANDBY), options).map_err(|it| it.to_string())? else {
             annotations.remove(STANDBY);
@@ -125,8 +129,11 @@ pub async fn standby(cluster: &VolumeCluster, options: &StandbyOptions) -> anyho
     observe::read_objects(&cluster.client, Some(cluster.namespace()), &mut facts).await.map_err(explain)?;
     let spec = OperationSpec { claims: options.claims.clone(), ..OperationSpec::default() };
     for group in volume_plan::with_partners(&facts, cluster.namespace(), &spec) {
-        let lacks_copy =
-            |name: &String| facts.volume_of(&cluster.key(name)).is_some_and(|it| it.standby_settings().is_none());
+        let lacks_copy = |name: &String| {
+            facts
+                .volume_of(&cluster.key(name))
+                .is_some_and(|it| it.standby_settings().is_none() && !it.is_hand_written())
+        };
         let (without, with): (Vec<_>, Vec<_>) = group.into_iter().partition(lacks_copy);
         if !with.is_empty() && !without.is_empty() {
             eprintln!("warning: a promotion or a drain also needs standby copies of {}", without.join(" and "));
@@ -175,7 +182,7 @@ pub async fn acknowledge(cluster: &VolumeCluster, claim: &str) -> anyhow::Result
         return Ok(());
     }
 
-    if let Some((node, _)) = disks::standby_copy(&facts, volume) {
+    if let Some(StandbyCopy { node, .. }) = disks::standby_copy(&facts, volume) {
         bail!(
             "the data of {key} is missing, but {node} has a standby copy; `coracle recover` takes it, and \
              `coracle volume choose -n {} {claim} --node {}` starts with an empty directory",
@@ -189,7 +196,7 @@ pub async fn acknowledge(cluster: &VolumeCluster, claim: &str) -> anyhow::Result
             "the data of {key} is missing too; run `coracle recover`, or repeat this command to start with an empty directory"
         );
     }
-    requests::choose(cluster, claim, &volume.node).await
+    requests::choose_directory(cluster, claim, &volume.node).await
 }
 
 #[cfg(test)]

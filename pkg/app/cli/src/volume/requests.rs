@@ -11,7 +11,8 @@ use kube::api::{Patch, PatchParams};
 use volume_api::catalogue::BackupListing;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationSpec, OperationStep, VolumeOperation};
-use volume_plan::{ClusterFacts, Refusal, observe};
+use volume_plan::disks::DataVerdict;
+use volume_plan::{ClusterFacts, Refusal, observe, survey, versions};
 
 use super::cluster::{VolumeCluster, explain};
 use super::progress::Tally;
@@ -77,7 +78,25 @@ pub async fn promote(cluster: &VolumeCluster, claims: &[String], machine_is_off:
     run_on(cluster, claims, spec).await
 }
 
+/// Without two versions, the person means the data that was replaced on that node.
 pub async fn choose(cluster: &VolumeCluster, claim: &str, node: &str) -> anyhow::Result<()> {
+    let facts = observe::read(&cluster.client, Some(cluster.namespace())).await.map_err(explain)?;
+    let settled =
+        facts.volume_of(&cluster.key(claim)).filter(|it| survey::verdict(&facts, it) == Some(DataVerdict::Present));
+    if let Some(version) = settled.and_then(|volume| versions::replaced_on(&facts, volume, node)) {
+        let spec = OperationSpec {
+            node: Some(node.to_owned()),
+            alone: false,
+            ..OperationSpec::of_version(claim, &version.id)
+        };
+        return super::versions::submit(&cluster.client, cluster.namespace(), spec).await;
+    }
+
+    choose_directory(cluster, claim, node).await
+}
+
+/// Takes the directory that has the volume's path on the node. If the volume's own node has none, it gets an empty one.
+pub async fn choose_directory(cluster: &VolumeCluster, claim: &str, node: &str) -> anyhow::Result<()> {
     run_on(cluster, &[claim.to_owned()], towards(OperationAction::Choose, node)).await
 }
 
@@ -93,7 +112,11 @@ pub async fn move_all(cluster: &VolumeCluster, from: &str, to: Option<&str>) -> 
     let spec = OperationSpec { action: OperationAction::Move, node: to.map(str::to_owned), ..OperationSpec::default() };
     let facts = objects(cluster, None).await?;
     let mut claims = Vec::new();
-    for volume in facts.volumes.iter().filter(|it| it.node == from && !it.is_ending() && !facts.is_ephemeral(it)) {
+    for volume in facts
+        .volumes
+        .iter()
+        .filter(|it| it.node == from && !it.is_hand_written() && !it.is_ending() && !facts.is_ephemeral(it))
+    {
         claims.push(match facts.claim_of(volume) {
             Some(_) => volume.claim.clone(),
             None => released_address(cluster, volume).await?,
@@ -136,7 +159,7 @@ pub async fn cancel(cluster: &VolumeCluster, claim: &str) -> anyhow::Result<()> 
     let claim = cluster.key(claim);
     let reserving: Vec<_> =
         cluster.objects.volumes.iter().filter(|it| it.claim == claim).filter_map(LocalVolume::operation_key).collect();
-    let mut running = volume_plan::survey::running_operations(client).await.map_err(explain)?;
+    let mut running = survey::running_operations(client).await.map_err(explain)?;
     running.retain(|operation| concerns(operation, &claim) || reserving.contains(&operation.object_key()));
     if running.is_empty() {
         return legacy::cancel(client, cluster.volume_of(&claim)?).await;

@@ -17,7 +17,7 @@ use volume_plan::{ClusterFacts, Refusal, observe};
 use super::backups::BackupCatalogue;
 use super::cluster::{VolumeCluster, explain};
 use super::progress::Tally;
-use super::requests;
+use super::{requests, versions};
 use crate::output::printable;
 
 /// Without better evidence, a claim was deleted on purpose if the others' backups went on for this long without it.
@@ -25,6 +25,14 @@ const OUTLIVED_AFTER: SignedDuration = SignedDuration::from_hours(48);
 
 pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::Result<()> {
     let spec = spec_of(options)?;
+    if spec.version().is_some() {
+        let warnings = versions::check(&cluster.client, &options.place, cluster.namespace(), &spec).await?;
+        for warning in warnings.iter().filter(|_| !options.alone) {
+            eprintln!("warning: {warning}");
+        }
+        return versions::submit(&cluster.client, cluster.namespace(), spec).await;
+    }
+
     let selection = &options.selection;
     let catalogue = BackupCatalogue::open(cluster, &options.place).await?;
     let place = catalogue.place.location("");
@@ -75,14 +83,15 @@ fn spec_of(options: &RestoreOptions) -> anyhow::Result<OperationSpec> {
 
     // A VolumeOperation takes the other claims of the pods by default, and the command only on request.
     let alone = options.alone || !options.together && !claims.is_empty();
+    let named = options.version.as_ref().and_then(|id| OperationSpec::of_version(claims.first()?, id).from_volume);
     Ok(OperationSpec {
         action: OperationAction::Restore,
         claims,
         node: options.node.clone(),
         time: options.time.0,
-        from_volume: options.from_volume.clone(),
+        from_volume: named.or_else(|| options.from_volume.clone()),
         new_claim: options.new_name.clone(),
-        replace: options.replace,
+        replace: options.replace || options.version.is_some() && options.new_name.is_none(),
         alone,
         salvage: options.salvage,
         machine_is_off: options.machine_is_off,
@@ -111,7 +120,10 @@ fn reason_to_skip(facts: &ClusterFacts, claim: &ObjectKey, until: Option<Timesta
         facts.backups.entries.iter().filter(counts).partition(|it| it.repository.claim == *claim);
     let is_used = facts.claim(claim).is_some() || facts.users_of(claim).next().is_some();
 
-    if let Some(last) = own.iter().max_by_key(|entry| entry.time) {
+    if let Some(newest) = own.iter().max_by_key(|entry| entry.counter()) {
+        // The backups after a deletion come in any order, so they do not show which claim went first.
+        let regular = own.iter().filter(|entry| entry.repository == newest.repository && !entry.description.is_last);
+        let last = regular.max_by_key(|entry| entry.counter()).unwrap_or(newest);
         let witness = others.iter().filter(|later| !is_used && has_outlived(later, last)).map(|it| it.time).min()?;
         return Some(format!("was deleted before {}, and stays deleted; name it to restore it", format(witness)));
     }
@@ -131,6 +143,7 @@ fn has_outlived(later: &BackupEntry, last: &BackupEntry) -> bool {
         Some(one.description.neighbours.as_ref()?.contains(&other.repository.volume))
     };
     match (knows(later, last), knows(last, later)) {
+        _ if later.description.is_last => false,
         (Some(true), _) => false,
         (Some(false), Some(true)) => later.time > last.time,
         // The other volume may stem from an unfinished restore of the namespace, and backups of 0.3.0 name no neighbours.
@@ -171,7 +184,7 @@ fn settle(
                 let limit = if operation.spec.time.is_some() { " up to that time" } else { "" };
                 tally.add_refusal(
                     &operation,
-                    &format!("{place} has no backup of {claim}{limit}; see `coracle volume backups`"),
+                    &format!("{place} has no backup of {claim}{limit}; see `coracle backup ls`"),
                 );
             }
             _ => settled.push(operation),
@@ -215,7 +228,7 @@ fn ask_for_volume(facts: &ClusterFacts, claim: &ObjectKey, volumes: &[String; 2]
 
     eprintln!("The claim {claim} has had unrelated volumes:");
     for (label, volume) in ["1. the earlier", "2. the later"].into_iter().zip(volumes) {
-        let last = facts.backups.entries.iter().filter(|it| it.repository.volume == *volume).map(|it| it.time).max();
+        let last = facts.backups.entries.iter().rfind(|it| it.repository.volume == *volume).map(|it| it.time);
         let backup = last.map_or("no backup".to_owned(), |time| format!("a backup of {}", format(time)));
         eprintln!("  {label} volume {}, with {backup}", printable(volume));
     }
@@ -242,6 +255,9 @@ mod tests {
         BackupEntry {
             repository: RepositoryName { claim: ObjectKey::new("shop", name), volume: name.to_owned() },
             time: Timestamp::from_second(hour * 3600).unwrap(),
+            id: String::new(),
+            bytes: 0,
+            line: None,
             origin: BackupOrigin::Own,
             is_damaged: false,
             description: serde_json::from_value(description).unwrap(),

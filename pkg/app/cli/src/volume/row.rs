@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 use volume_api::data_report;
-use volume_api::inventory::{DataRole, HeldData};
+use volume_api::inventory::HeldData;
 use volume_api::record::{Beginning, CompleteCopy, DataFault, OldDirectory};
 use volume_api::volume::LocalVolume;
 use volume_plan::ClusterFacts;
-use volume_plan::survey;
+use volume_plan::{survey, versions};
 
 use super::progress::{operation_activity, record_activity};
 
@@ -75,17 +75,8 @@ impl VolumeRow {
     pub fn of_orphan(facts: &ClusterFacts, node: &str, held: &HeldData) -> Self {
         let claim = survey::claim_of(facts, held);
         let path = survey::path_of(held).display().to_string();
-        let is_taken = facts.volumes.iter().any(|volume| volume.claim == claim && volume.is_bound());
-        let way_back = match held.role {
-            DataRole::Live if held.stamp.is_some() => format!(
-                "`coracle volume restore -n {} {} --from-volume {}` binds it {}, and ",
-                claim.namespace,
-                claim.name,
-                held.location.volume,
-                if is_taken { "to a new claim (deleting the present claim can delete its data)" } else { "again" }
-            ),
-            _ => String::new(),
-        };
+        let command = data_report::restore_command(&claim, &versions::id_of(facts, node, held));
+        let way_back = if held.stamp.is_some() { format!("`{command}` restores it, and ") } else { String::new() };
         Self {
             namespace: claim.namespace.into(),
             claim: claim.name.into(),
@@ -114,7 +105,7 @@ mod tests {
             (Some(vec![live()]), vec![], "ready", None),
             (None, vec![], "node does not answer", None),
             (Some(vec![]), vec![], "missing", Some("coracle recover")),
-            (Some(vec![live()]), vec![live()], "two versions", Some("coracle volume choose -n shop db --node NODE")),
+            (Some(vec![live()]), vec![live()], "two versions", Some("coracle backup ls -n shop db")),
         ] {
             let row = row(&facts(on_a, on_b));
             assert_eq!((row.state, row.problems.concat().split('`').nth(1)), (state, remedy));

@@ -50,7 +50,10 @@ pub fn start(admin: Client, shutdown: &Shutdown) {
 
 async fn find(admin: &Client) -> Vec<Problem> {
     match tokio::time::timeout(CHECK_LIMIT, health::check(admin, CheckDepth::Routine)).await {
-        Ok(Ok(health)) => health.status.problems,
+        Ok(Ok(health)) => {
+            health.still_awaited.try_write(admin).await;
+            health.status.problems
+        }
         _ => vec![Problem::unchecked(area::SERVERS, "the cluster", "the server does not answer")],
     }
 }

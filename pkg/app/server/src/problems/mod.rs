@@ -3,6 +3,7 @@
 mod findings;
 mod ingresses;
 pub mod metrics;
+mod recoveries;
 mod votes;
 
 use std::net::SocketAddr;
@@ -85,6 +86,7 @@ impl ServerProblems {
             ));
         }
         problems.extend(crate::rivals::problems(&self.context));
+        problems.extend(recoveries::unfinished(name, &self.context.options.common.data_dir, self.storage.cluster_id()));
         if self.context.options.member.non_voting {
             problems.extend(votes::unwanted(name, self.storage.node_id(), &self.storage.voter_ids()));
         }

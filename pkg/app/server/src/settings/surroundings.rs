@@ -57,7 +57,7 @@ pub async fn check(
     if keys.iter().any(|key| RULES.has(key, |rules| rules.is_of_bucket))
         && let Some(bucket) = options.offsite.bucket.open()?
     {
-        let survey = tokio::time::timeout(BUCKET_LIMIT, bucket.survey()).await;
+        let survey = tokio::time::timeout(BUCKET_LIMIT, bucket.clone().impatient().survey()).await;
         survey.map_err(|_| anyhow!("{} does not answer", bucket.location("")))??;
     }
     Ok(())

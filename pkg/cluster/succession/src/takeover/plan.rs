@@ -91,8 +91,13 @@ mod tests {
         let mut volume = LocalVolume::of(from_value(object).unwrap()).unwrap();
         volume.record.standby.last = Some(from_value(json!({"time": time, "node": "b"})).unwrap());
 
-        let copy =
-            HeldData { location: volume.location(), role: DataRole::Copy { time }, stamp: None, is_empty: false };
+        let copy = HeldData {
+            location: volume.location(),
+            role: DataRole::Copy { time },
+            stamp: None,
+            is_empty: false,
+            born: None,
+        };
         ClusterFacts {
             nodes: [("b".to_owned(), NodeFacts { report: NodeReport::Held(vec![copy]), ..NodeFacts::default() })]
                 .into(),

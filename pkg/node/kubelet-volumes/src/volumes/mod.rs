@@ -118,11 +118,11 @@ impl SetUpRequest<'_> {
     /// Returns false if the gate does not guard this volume.
     async fn pass_gate(&self, was_admitted: bool) -> Result<bool, VolumeFailure> {
         let gate = self.context.gate;
-        let Some(bound) = self.spec.persistent.as_ref().filter(|bound| gate.guards(&bound.volume)) else {
+        let Some(bound) = self.spec.persistent.as_ref() else {
             return Ok(false);
         };
         gate.admit(&bound.volume, was_admitted).await.map_err(VolumeFailure::at(FailedStep::DataCheck))?;
-        Ok(true)
+        Ok(gate.guards(&bound.volume))
     }
 }
 

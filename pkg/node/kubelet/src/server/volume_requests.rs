@@ -173,7 +173,7 @@ async fn refuse_wanted(kubelet: &Kubelet, name: &str) -> Result<()> {
 pub async fn remove(context: &ServerContext, body: &[u8]) -> Result<&'static str> {
     let RemovalRequest { cluster, held } = json::from_slice(body)?;
     let location = held.location.clone();
-    if !location.is_valid() {
+    if !location.is_valid() || location.is_hand_written() && held.role == DataRole::Live {
         return Err(LocalVolumeError::Name(location.path().display().to_string()));
     }
 

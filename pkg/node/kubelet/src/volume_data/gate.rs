@@ -1,4 +1,4 @@
-//! Lets a pod mount a volume of the provisioner only if its directory has the data that the cluster expects.
+//! Lets a pod mount a local volume only if its directory has the data that the cluster expects.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubelet_base::warn_once;
 use kubelet_volumes::volumes::{MountGate, VolumeError};
-use volume_api::gate::{MountRefusal, check_new_mount, check_presence};
+use volume_api::gate::{MountRefusal, check_hand_written, check_new_mount, check_presence};
 use volume_api::inventory::HeldData;
 use volume_api::volume::{self, LocalVolume};
 use volume_copy::holdings;
@@ -37,20 +37,32 @@ impl PodGate<'_> {
     async fn check(&self, object: &PersistentVolume, is_new: bool) -> Result<(), GateError> {
         let volume = match LocalVolume::of(object.clone()) {
             Err(volume::VolumeError::NotLocal(_)) => return Ok(()),
+            Err(_) if !self.guards(object) => return Ok(()),
             volume => volume?,
         };
+        if volume.is_hand_written() {
+            if is_new {
+                check_hand_written(&volume, self.cluster().await?.as_deref())?;
+            }
+            return Ok(());
+        }
+
         let held = self.read_directory(&volume).await?;
         if !is_new {
             check_presence(&volume, held.as_ref())?;
             return Ok(());
         }
 
-        // After a boot without a server, the node runs the pods that it had.
-        let has_server = self.kubelet.bound.as_ref().is_some_and(client::Informer::is_synced);
-        let cluster = if has_server { self.kubelet.cluster.id().await? } else { None };
+        let cluster = self.cluster().await?;
         check_new_mount(&volume, held.as_ref(), &self.kubelet.config.node_name, cluster.as_deref())?;
         self.kubelet.volume_disks.grown.notify_one();
         Ok(())
+    }
+
+    /// After a boot without a server, the node runs the pods that it had.
+    async fn cluster(&self) -> Result<Option<String>, ClusterError> {
+        let has_server = self.kubelet.bound.as_ref().is_some_and(client::Informer::is_synced);
+        if has_server { self.kubelet.cluster.id().await } else { Ok(None) }
     }
 
     /// Also ties the stamp to this node and directory again, after a person has copied or moved the disk.

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kubelet_base::failures::in_time;
 use kubelet_base::warn_once;
-use volume_api::inventory::{HeldData, InventoryRequest};
+use volume_api::inventory::{DataRole, HeldData, InventoryRequest};
 use volume_copy::holdings::{self, FoundData};
 
 use crate::kubelet::Kubelet;
@@ -36,17 +36,19 @@ pub async fn held_data(kubelet: &Kubelet, request: &InventoryRequest) -> io::Res
 
 async fn list_root(kubelet: &Kubelet, root: &Path, request: &InventoryRequest) -> io::Result<Vec<FoundData>> {
     let volumes: Vec<_> = request.volumes.iter().filter(|it| it.root == root && it.is_valid()).cloned().collect();
-    let is_requested = !volumes.is_empty();
+    // The path of a hand-written volume may be anything here, such as a dead mount, and must not silence the node.
+    let is_requested = volumes.iter().any(|location| !location.is_hand_written());
     let with_others = request.with_others;
     let path = root.to_owned();
 
     match kubelet.volume_disks.on_root(root, move || holdings::list(&path, &volumes, with_others)).await {
-        Ok(found) if !found.is_empty() => {
+        // The root of a hand-written volume exists only after a restore.
+        Ok(found) if found.iter().any(|it| !it.held.location.is_hand_written() || it.held.role != DataRole::Live) => {
             kubelet.volume_disks.remember(root).await;
             Ok(found)
         }
         Err(error) if !is_requested => {
-            warn_once!((), error, "cannot look for the data of deleted volumes");
+            warn_once!((), error, "cannot look for the data of deleted or hand-written volumes");
             Ok(Vec::new())
         }
         outcome => outcome,

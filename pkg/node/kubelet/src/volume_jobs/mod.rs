@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -57,9 +58,10 @@ impl VolumeJobs {
         let mut from_server = BufReader::new(from_server);
         let first =
             self.kubelet.shutdown.race(tokio::time::timeout(SILENCE_MAX, JobMessage::read(&mut from_server))).await;
-        let Some(Ok(Ok(JobMessage::Start(job)))) = first else {
+        let Some(Ok(Ok(JobMessage::Start(mut job)))) = first else {
             return tracing::warn!("a server has sent no job on volumes that this version understands");
         };
+        let received = tokio::time::Instant::now();
         if let Some(sender) = &job.cluster
             && let Err(error) = self.kubelet.cluster.check(sender).await
         {
@@ -78,13 +80,15 @@ impl VolumeJobs {
             earlier.cancel.cancel();
             earlier.ended.cancelled().await;
         }
+        job.now = job.now.and_then(|sent| sent.checked_add(received.elapsed()).ok());
         let task = job.task.clone();
         if let Err(error) = self.supervise(job, from_server, to_server, &own.cancel).await {
             tracing::debug!(%error, "a job on volumes has lost its server");
         }
         self.note_changes(&task).await;
         // A killed worker leaves its stage, and this may be the node's last job. Nothing waits for the removal.
-        spawn_blocking(move || volume_copy::remove_abandoned_stages(&task));
+        let scratch = self.kubelet.config.root_dir.clone();
+        spawn_blocking(move || volume_copy::remove_abandoned_stages(&task, &scratch));
         self.slots.lock().retain(|_, job| *job != own);
     }
 
@@ -98,7 +102,9 @@ impl VolumeJobs {
             return;
         }
         for location in task.locations().into_iter().filter(|location| location.is_valid()) {
-            self.kubelet.volume_disks.remember(&location.root).await;
+            if !location.is_hand_written() {
+                self.kubelet.volume_disks.remember(&location.root).await;
+            }
             gate::wake_pods(&self.kubelet, &location.volume);
         }
     }
@@ -110,7 +116,7 @@ impl VolumeJobs {
         mut to_server: impl AsyncWrite + Unpin,
         cancel: &CancellationToken,
     ) -> io::Result<()> {
-        let (mut worker, socket) = match start_worker(&self.kubelet.config.node_name) {
+        let (mut worker, socket) = match start_worker(&self.kubelet.config.node_name, &self.kubelet.config.root_dir) {
             Ok(started) => started,
             Err(error) => {
                 return JobMessage::Done(Err(format!("cannot start a worker: {error}"))).write(&mut to_server).await;
@@ -133,14 +139,14 @@ impl VolumeJobs {
     }
 }
 
-fn start_worker(node: &str) -> io::Result<(Child, UnixStream)> {
+fn start_worker(node: &str, scratch: &Path) -> io::Result<(Child, UnixStream)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     // The file of this program may have been replaced by another version.
     let mut command = Command::new("/proc/self/exe");
     // With one time zone, every node writes the same trees. The environment may have the keys of the bucket.
     command.arg0("coracle").arg(volume_copy::worker::COMMAND).env_clear().env("TZ", "UTC0");
-    command.env(volume_copy::worker::NODE_VARIABLE, node);
+    command.env(volume_copy::worker::NODE_VARIABLE, node).env(volume_copy::worker::SCRATCH_VARIABLE, scratch);
     let child =
         command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).process_group(0).kill_on_drop(true).spawn()?;
     Ok((child, UnixStream::from_std(ours)?))
@@ -214,7 +220,7 @@ mod tests {
         jobs.slots.lock().insert(task.slots().remove(0), earlier.clone());
 
         let (mut server, node) = tokio::io::duplex(4096);
-        let job = Job { task, limits: Default::default(), cluster: Some("spare".into()) };
+        let job = Job { task, limits: Default::default(), cluster: Some("spare".into()), now: None };
         JobMessage::Start(job).write(&mut server).await.unwrap();
         jobs.run(node).await;
         assert!(JobMessage::read(&mut server).await.is_err() && !earlier.cancel.is_cancelled());

@@ -40,7 +40,7 @@ async fn beyond_the_retention_only_the_newest_base_stays_with_the_changes_after_
     world.archive("b").await;
     let is_pruned = async || world.names().await == [&*newest.name];
     world.serve(Some(Duration::ZERO), eventually(is_pruned)).await;
-    let log = segments::list_all(world.bucket()).await.unwrap().remove(&world.cluster()).unwrap();
+    let log = segments::list_since(world.bucket(), world.cluster(), 0).await.unwrap();
     assert!(log.keys().all(|segment| segment.to > newest.header.revision) && world.is_in_bucket().await);
 }
 

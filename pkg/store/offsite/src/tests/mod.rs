@@ -3,6 +3,8 @@
 
 mod archive;
 mod damage;
+mod keys;
+mod providers;
 mod restores;
 mod snapshots;
 

@@ -55,7 +55,7 @@ async fn production_shows_itself_after_a_drill_and_loses_nothing() {
     production.bucket().choose(LineId(production.cluster())).await.unwrap();
     drill.archive("only-in-the-drill").await;
     assert_eq!(production.latest().await.unwrap().header.cluster, Some(production.cluster()));
-    assert!(production.problems().await.is_empty() && drill.problems().await.contains("has dropped"));
+    assert!(production.problems().await.is_empty() && drill.problems().await.contains("were chosen instead"));
 }
 
 #[tokio::test]

@@ -27,18 +27,22 @@ impl Nodes {
     }
 
     /// The files below a directory of the repository, the largest last.
-    fn stored(&self, directory: &str) -> Vec<PathBuf> {
+    pub(super) fn stored(&self, directory: &str) -> Vec<PathBuf> {
         let root = self.files.directory.join(directory);
         let mut files: Vec<_> = listing(&root).keys().map(|name| root.join(name)).filter(|it| it.is_file()).collect();
         sorting::Sort::sort_stable_by_key(&mut files[..], |path| path.metadata().unwrap().len());
         files
     }
 
-    fn back_up(&self) -> Timestamp {
-        // A real key file would take seconds of scrypt.
+    /// A real one would take seconds of scrypt.
+    pub(super) fn write_key_file(&self) {
         crate::raw::RawRepository::new(self.files.clone(), "v", &Password::of_nodes())
             .write(FileKind::Key, "{}".into())
             .unwrap();
+    }
+
+    fn back_up(&self) -> Timestamp {
+        self.write_key_file();
         self.save_for(SavePurpose::Backup { retention: 9, policy: None }, &drop).unwrap()
     }
 

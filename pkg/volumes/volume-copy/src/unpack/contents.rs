@@ -88,6 +88,9 @@ impl Unpacker<'_> {
                 && self.passes_check(&file, chunk);
             if !is_there {
                 let Some(bytes) = self.repository.chunk(self.indexed, &chunk.id)? else { return Ok(false) };
+                if let Some(room) = &self.room {
+                    room.take_bytes(bytes.len())?;
+                }
                 write_sparse(&file, chunk.offset, &bytes, old_size.unwrap_or(0)).at("write", path)?;
                 self.meter.throttle(bytes.len());
                 written.push(chunk);

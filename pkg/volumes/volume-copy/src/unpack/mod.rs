@@ -5,6 +5,7 @@
 
 mod attributes;
 mod contents;
+mod size;
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
@@ -27,7 +28,9 @@ use crate::directory::lock_directory;
 use crate::error::{AtPath as _, Error, NAMES_MAX, Result, name_some, unless_missing};
 use crate::meter::Meter;
 use crate::repository::{TOP, VolumeRepository};
+use crate::room::RoomGuard;
 use crate::share::CheckedShare;
+use crate::stamps::DataPlace;
 use crate::walk::SourceTree;
 
 /// After more interruptions, all files are written again.
@@ -107,8 +110,25 @@ pub(crate) fn unpack(task: &UnpackTask, repository: &VolumeRepository, meter: &M
             repository.check(true, meter)?;
             Err(error)
         }
+        Err(error) if error.is_lack_of_room() => remove_remains(task).and(Err(error)),
         outcome => outcome,
     }
+}
+
+/// An earlier standby copy stays, and so does a whole copy that the job has not touched.
+fn remove_remains(task: &UnpackTask) -> Result<()> {
+    let location = &task.location;
+    if UnpackedState::read(location).complete.is_some() {
+        return Ok(());
+    }
+
+    if task.backup.is_some() {
+        let forgotten = remove_tree(&UnpackedState::path(location));
+        forgotten.and_then(|()| remove_tree(&location.unpacked())).at("remove", &location.unpacked())?;
+    } else if !task.is_urgent && task.stamp.is_some() && !DataPlace::copy(location).file.exists() {
+        remove_tree(&location.copies()).at("remove", &location.copies())?;
+    }
+    Ok(())
 }
 
 fn has_hashes(repository: &VolumeRepository, time: Timestamp) -> Result<bool> {
@@ -133,6 +153,13 @@ fn write_copy(
         top_of(snapshot.tree).and_then(|top| indexed.get_tree(&top.subtree.unwrap_or_default()).map(|_| top));
     let top = repository.unless_lost(readable_top)?.ok_or(Error::NoListOfFiles)?;
 
+    // A promotion only mends a copy that has its room already, and its pod waits.
+    let is_promotion = is_urgent && task.stamp.is_some();
+    let room = (!is_promotion).then(|| RoomGuard::new(&location.copies()));
+    if !is_promotion {
+        size::check(repository, indexed, &snapshot, &location.unpacked())?;
+    }
+
     let begun = Timestamp::now();
     let bytes = snapshot.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed);
     let share = state.share_for(task, bytes, begun);
@@ -144,7 +171,8 @@ fn write_copy(
 
     meter.begin("unpacking", bytes);
     let (links, lost) = Default::default();
-    let mut unpacker = Unpacker { repository, indexed, meter, verifies, share, salvages, lost, links, changes: 0 };
+    let mut unpacker =
+        Unpacker { repository, indexed, meter, room, verifies, share, salvages, lost, links, changes: 0 };
     unpacker.entry(&location.unpacked(), &top, &earlier.iter().collect::<Vec<_>>(), 0)?;
     rustix::fs::syncfs(directory).at("sync", &location.unpacked())?;
 
@@ -195,6 +223,8 @@ struct Unpacker<'a> {
     repository: &'a VolumeRepository,
     indexed: &'a Repository<IndexedFullStatus>,
     meter: &'a Meter,
+    /// `None` may use the reserve.
+    room: Option<RoomGuard>,
     /// Reads each written chunk back.
     verifies: bool,
     /// The unchanged chunks that are hashed, and written again if they differ.
@@ -232,6 +262,10 @@ impl Unpacker<'_> {
         let found = found.filter(|found| is_same_type(found, node));
         let is_known = found.is_some() && earlier.iter().all(|old| old.node_type == node.node_type);
         let earlier = if is_known { earlier } else { &[] };
+        if let (Some(room), None) = (&self.room, &found) {
+            room.take_file()?;
+        }
+
         let changes = self.changes;
         match &node.node_type {
             NodeType::Dir => {

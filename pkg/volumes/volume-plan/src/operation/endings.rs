@@ -7,11 +7,12 @@ use client::{Cached as _, EventType, ObjectKey};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::VolumeNodeAffinity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use volume_api::data_report::restore_command;
 use volume_api::excerpt;
 use volume_api::files::RepositoryName;
 use volume_api::job::Task;
 use volume_api::operation::{OperationOutcome, OperationResult};
-use volume_api::record::{Beginning, OldDirectory};
+use volume_api::record::{Beginning, DataFault, OldDirectory};
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{
     ClaimPlan, DataSource, FINALIZER, OperationAction, OperationStatus, OperationStep, VolumeOperation,
@@ -33,6 +34,7 @@ pub fn old_directory(volume: &LocalVolume, node: &str, id: String) -> OldDirecto
         id,
         is_set_aside: false,
         remove_at: None,
+        was_passed_over: false,
     }
 }
 
@@ -47,6 +49,10 @@ pub fn describe(facts: &ClusterFacts, operation: &VolumeOperation, plan: &ClaimP
         (DataSource::Unchanged, _) if plan.rebinds => {
             format!("Bound again to the retained volume {} on {to}", plan.volume)
         }
+        (DataSource::Unchanged, _) if operation.spec.replace && operation.spec.version().is_some() => {
+            let is_named = operation.spec.claims.contains(&plan.claim);
+            if is_named { "it has this version already" } else { "it has no other version of that instant" }.to_owned()
+        }
         (DataSource::Unchanged, OperationAction::Restore) if operation.spec.replace => {
             "it has no backup, and stays as it is".to_owned()
         }
@@ -59,11 +65,19 @@ pub fn describe(facts: &ClusterFacts, operation: &VolumeOperation, plan: &ClaimP
         _ if plan.state.writes_lost.is_some() => plan.state.writes_lost.clone().unwrap_or_default(),
         (DataSource::Empty, _) if !plan.has_work() => "it has no backup, and gets an empty volume".to_owned(),
         (DataSource::Empty, _) => format!("Started on {to} with an empty directory"),
+        (DataSource::Standby { time }, _) => format!("Restored on {to} from the standby copy of {}", format(*time)),
+        (DataSource::SetAside { time, .. }, _) => {
+            format!("Restored on {to} from the directory as of {}", format(*time))
+        }
         _ => format!("Uses its directory on {to}"),
     };
 
     if plan.state.has_set_aside {
         text += &format!(". The replaced data is in {} on {from}", aside.display());
+        if let Some(id) = &plan.state.replaced {
+            let claim = ObjectKey::new(operation.namespace(), &plan.claim);
+            text += &format!("; `{}` brings it back", restore_command(&claim, id));
+        }
     }
     if !plan.state.warnings.is_empty() {
         text += &format!(". Warning: {}", plan.state.warnings.join("; "));
@@ -92,7 +106,9 @@ pub fn arrive(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> 
 pub fn record_arrival(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, plan: &ClaimPlan) {
     let to = &plan.node;
     let from = std::mem::replace(&mut volume.node, to.clone());
-    release(facts, volume, None);
+    // The manifest of a hand-written volume must still apply.
+    let affinity = plan.state.affinity.as_ref().filter(|_| volume.is_hand_written() && from == *to);
+    release(facts, volume, affinity);
     record_outcome(facts, volume, id, OperationResult::Done, &plan.message);
 
     let mut old =
@@ -102,6 +118,11 @@ pub fn record_arrival(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, 
     }
     if plan.source != DataSource::Moved && plan.state.version.since == plan.state.version.epoch {
         record_other_data(volume, plan);
+        old.was_passed_over =
+            !old.is_set_aside && plan.state.writes_lost.is_none() && plan.source != DataSource::Directory;
+    }
+    if plan.state.is_chosen {
+        record_choice(volume, id, &from);
     }
 
     let record = &mut volume.record;
@@ -118,11 +139,27 @@ pub fn record_arrival(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, 
     record.version_time = Some(facts.now);
     record.undone.clear();
     record.put_back = None;
+    record.granted = None;
+    record.counter = record.counter.max(plan.state.counter);
+    record.follows_pod = plan.state.follows_pod;
     record.fault = None;
     record.standby_node.take_if(|node| node == to);
     if let Some(failure) = &mut record.backup.failure {
         // The cause may have been the old node.
         failure.count = 1;
+    }
+}
+
+/// A person has seen the other directories, so the status does not bring them up again.
+fn record_choice(volume: &mut LocalVolume, id: &str, from: &str) {
+    for old in &mut volume.record.old_directories {
+        old.was_passed_over &= !old.is_set_aside;
+    }
+
+    let Some(DataFault::Doubled(rivals)) = volume.record.fault.clone() else { return };
+    for node in rivals.iter().filter(|node| *node != from) {
+        let rival = old_directory(volume, node, id.to_owned());
+        volume.record.old_directories.push(rival);
     }
 }
 
@@ -139,7 +176,7 @@ fn record_other_data(volume: &mut LocalVolume, plan: &ClaimPlan) {
         DataSource::Backup { repository, .. } => {
             RepositoryName::parse(repository).is_some_and(|it| it.volume != volume.name)
         }
-        _ => false,
+        _ => plan.copied_from.as_ref().is_some_and(|copied| copied.volume != volume.name),
     };
     if is_of_another_volume || record.beginning == Beginning::AwaitsRestore {
         record.beginning = Beginning::Settled;
@@ -147,8 +184,11 @@ fn record_other_data(volume: &mut LocalVolume, plan: &ClaimPlan) {
 
     let recorded = record.backup.last.as_ref().map(|last| last.time);
     let is_old_directory = matches!(plan.source, DataSource::SetAside { .. });
-    if is_of_another_volume || is_old_directory || plan.state.has_later_backup || recorded > plan.source.time() {
+    if is_of_another_volume || is_old_directory || plan.state.has_later_backup || recorded != plan.state.last_backup {
         record.forget_backup();
+    } else if let (DataSource::Backup { time, .. }, Some(last)) = (&plan.source, &mut record.backup.last) {
+        // A restored store may know only an earlier one.
+        last.time = *time;
     }
 }
 
@@ -203,9 +243,11 @@ pub fn record_rollback(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str,
         volume.record.put_back.get_or_insert_with(|| id.to_owned());
     }
 
-    // A directory that existed before is no mere copy. If it has got its new stamp, the volume follows it.
-    let is_copy = !matches!(plan.source, DataSource::Directory | DataSource::SetAside { .. });
-    if plan.state.may_be_active && is_copy {
+    // A directory that existed before is no mere copy. If it has got its new stamp, the volume follows it, unless it
+    // has data to return to.
+    let is_copy =
+        plan.copied_from.is_some() || !matches!(plan.source, DataSource::Directory | DataSource::SetAside { .. });
+    if plan.state.may_be_active && (is_copy || plan.state.had_data && plan.source != DataSource::Directory) {
         volume.record.undone.push(plan.state.version.clone());
         if plan.node != volume.node {
             let unused = old_directory(volume, &plan.node, format!("{id}{UNDONE}"));

@@ -2,9 +2,10 @@
 
 use apimachinery::time::format;
 use client::{Cached as _, ObjectKey};
+use volume_api::catalogue::BackupEntry;
 use volume_api::inventory::DataRole;
 use volume_api::job::JobError;
-use volume_api::record::{Beginning, DataFault};
+use volume_api::record::{Beginning, CompleteCopy, DataFault};
 use volume_api::stamp::DataVersion;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{
@@ -12,11 +13,12 @@ use volume_api::volume_operation::{
 };
 
 use super::{advance, after_failure, endings, failed, has_data, reserved};
-use crate::disks::{self, DataVerdict};
+use crate::disks::{self, DataVerdict, common_standby};
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 use crate::objects::{self, volume_name};
 use crate::resolve::{Refusal, backups, may_touch, recovery, resolve};
+use crate::versions;
 
 pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
     let status = OperationStatus { cluster: facts.cluster.clone(), ..operation.status.clone() };
@@ -63,26 +65,66 @@ pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
 
 fn first_state(facts: &ClusterFacts, operation: &VolumeOperation, plan: &ClaimPlan) -> ClaimState {
     let volume = facts.volume(&plan.volume);
-    let state =
-        ClaimState { from: plan.node.clone(), version: next_version(facts, plan, volume), ..ClaimState::default() };
+    let spec = &operation.spec;
+    let is_guess = match plan.source {
+        DataSource::Moved => volume.is_some_and(|volume| volume.record.follows_pod),
+        DataSource::Backup { .. } | DataSource::Empty => {
+            volume.is_none_or(|it| it.record.follows_pod || !has_data(facts, it))
+        }
+        _ => plan.is_new && plan.copied_from.is_some(),
+    };
+    let state = ClaimState {
+        from: plan.node.clone(),
+        version: next_version(facts, plan, volume),
+        counter: facts.backups.entries.iter().map(BackupEntry::counter).max(),
+        follows_pod: is_guess && spec.node.is_none(),
+        is_chosen: spec.action == OperationAction::Choose || spec.version().is_some(),
+        ..ClaimState::default()
+    };
     let Some(volume) = volume else { return state };
 
     let pods = facts.pods_of(volume);
+    let own = disks::directory_on(facts, volume, &volume.node);
     ClaimState {
         from: volume.node.clone(),
         epoch: volume.epoch(),
         affinity: if volume.is_closed() { None } else { volume.affinity().cloned() },
         // A pod keeps a directory that was deleted under it.
         has_directory: pods.iter().any(|pod| pod.has_started)
+            // No gate keeps pods from a blank directory of such a volume.
+ || volume.is_hand_written() && volume.is_confirmed_by(&facts.cluster)
             || !facts.has_reported(&volume.node)
-            || disks::directory_on(facts, volume, &volume.node).is_some(),
-        has_later_backup: backups::candidates(facts, &volume.claim, &Default::default()).last().map(|it| it.time)
-            > plan.source.time(),
+            || own.is_some(),
+        has_later_backup: has_later_backup(facts, plan, volume),
+        replaced: own.filter(|own| own.stamp.is_some()).map(|own| versions::id_of(facts, &volume.node, own)),
+        last_backup: volume.record.backup.last.as_ref().map(|last| last.time),
         had_data: has_data(facts, volume),
         is_idle: facts.nodes.get(&volume.node).is_some_and(|node| node.is_cordoned)
             && pods.iter().all(|pod| pod.is_deleting || pod.node.is_empty()),
         writes_lost: writes_lost(facts, operation, plan, volume),
         ..state
+    }
+}
+
+/// Whether the backup that a recovery would take may show other data than the volume gets.
+fn has_later_backup(facts: &ClusterFacts, plan: &ClaimPlan, volume: &LocalVolume) -> bool {
+    let listed = backups::candidates(facts, &volume.claim, &Default::default()).pop();
+    let recorded = volume.record.backup.last.as_ref();
+    match plan.source {
+        DataSource::Backup { time, .. } => listed.is_none_or(|newest| {
+            newest.time != time
+                || newest.is_damaged
+                || !backups::is_whole(facts, newest)
+                || recorded.is_some_and(|last| last.time != time && last.counter() >= newest.counter())
+        }),
+        DataSource::Standby { time } => {
+            let copy = common_standby(facts, volume).filter(|copy| copy.time == time);
+            let newest = listed.map(BackupEntry::counter).max(recorded.map(CompleteCopy::counter));
+            copy.is_none_or(|copy| {
+                Some(copy.recency.counter) <= newest || copy.recency.version != volume.record.version.as_ref()
+            })
+        }
+        _ => true,
     }
 }
 
@@ -133,7 +175,7 @@ fn writes_lost(
     let (from, to) = (&volume.node, &plan.node);
     let expects_data = volume.record.beginning != Beginning::AwaitsRestore && !recovery::has_opted_out(facts, volume);
     let text = match &plan.source {
-        _ if operation.spec.action == OperationAction::Choose => return None,
+        _ if operation.spec.action == OperationAction::Choose || operation.spec.version().is_some() => return None,
         DataSource::Standby { time } => {
             let lost = volume.record.loss.as_ref().map_or(String::new(), |loss| format!(" at {}", format(loss.since)));
             format!(
@@ -230,7 +272,9 @@ fn reserve(facts: &ClusterFacts, operation: &VolumeOperation, plan: &ClaimPlan, 
         reserved.set_operation(Some(&operation.object_key()));
         reserved.set_finalizer(true);
         reserved.record.progress = None;
-        if matches!(plan.source, DataSource::Moved | DataSource::Standby { .. } | DataSource::Backup { .. }) {
+        if plan.copied_from.is_some()
+            || matches!(plan.source, DataSource::Moved | DataSource::Standby { .. } | DataSource::Backup { .. })
+        {
             reserved.record.copies_on.insert(plan.node.clone());
         }
     })

@@ -4,6 +4,7 @@ use client::ObjectKey;
 use jiff::Timestamp;
 use sorting::Sort as _;
 use volume_api::catalogue::{BackupEntry, BackupOrigin};
+use volume_api::counter::credible_times;
 use volume_api::record::Beginning;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationSpec};
@@ -16,9 +17,16 @@ pub fn wanted_volume<'a>(claim: &ObjectKey, spec: &'a OperationSpec) -> Option<&
     if spec.claims.iter().any(|name| *name == claim.name) { spec.from_volume.as_deref() } else { None }
 }
 
-fn is_in_time(time: Timestamp, limit: Timestamp) -> bool {
+/// The number of backups that were surely made up to the limit. A time that the list shows means that backup.
+fn count_up_to(all: &[&BackupEntry], limit: Timestamp, now: Timestamp) -> usize {
     // Lists show whole seconds.
-    time <= limit || time.as_second() == limit.as_second() && limit.subsec_nanosecond() == 0
+    let is_named =
+        |time: &Timestamp| *time == limit || time.as_second() == limit.as_second() && limit.subsec_nanosecond() == 0;
+    let times: Vec<_> = all.iter().map(|entry| entry.time).collect();
+    // The limit has passed, even if the clock is still slow.
+    let credible =
+        || credible_times(&times, now.max(limit)).iter().rposition(|time| time.is_some_and(|time| time <= limit));
+    times.iter().rposition(is_named).or_else(credible).map_or(0, |index| index + 1)
 }
 
 /// Keeps the backups with this property, unless there is none.
@@ -33,16 +41,21 @@ pub fn candidates<'a>(facts: &'a ClusterFacts, claim: &ObjectKey, spec: &Operati
     let is_allowed = |entry: &&BackupEntry| {
         entry.repository.claim == *claim
             && entry.origin != BackupOrigin::Dropped
-            && spec.time.is_none_or(|limit| is_in_time(entry.time, limit))
             && wanted_volume(claim, spec).is_none_or(|volume| entry.repository.volume == volume)
     };
     let mut all: Vec<_> = facts.backups.entries.iter().filter(is_allowed).collect();
-    all.sort_stable_by_key(|entry| entry.time);
+    if spec.time.is_none() && spec.from_volume.is_none() {
+        prefer(&mut all, &|entry| !entry.description.is_fallback);
+    }
+    all.sort_stable_by_key(|entry| entry.counter());
+    if let Some(limit) = spec.time {
+        all.truncate(count_up_to(&all, limit, facts.now));
+    }
     all
 }
 
 /// A job commits its backups one after the other, so a crash can leave an instant that a partner lacks.
-fn is_whole(facts: &ClusterFacts, entry: &BackupEntry) -> bool {
+pub fn is_whole(facts: &ClusterFacts, entry: &BackupEntry) -> bool {
     entry.description.with.iter().all(|name| {
         let partner = ObjectKey::new(&entry.repository.claim.namespace, name);
         let mut theirs = facts.backups.entries.iter().filter(|other| other.repository.claim == partner).peekable();
@@ -67,7 +80,11 @@ fn is_left_behind(volume: &LocalVolume, entry: &BackupEntry) -> bool {
     let versions = record.version.as_ref().zip(entry.description.version.as_ref());
     let is_continued =
         entry.repository.volume == volume.name && versions.is_none_or(|(own, saved)| own.continues(saved));
-    !is_continued && entry.time > last.time && Some(entry.time) < record.version_time
+    let is_earlier = match (&record.version, &entry.line, entry.description.counter) {
+        (Some(own), Some(line), Some(_)) => !line.includes(&own.cluster),
+        _ => Some(entry.time) < record.version_time,
+    };
+    !is_continued && is_earlier && entry.time != last.time && entry.counter() >= last.counter()
 }
 
 /// `None` if the claim has no backup.

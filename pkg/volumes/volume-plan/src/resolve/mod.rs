@@ -1,23 +1,23 @@
 //! Turns the spec of an operation into a source and a node for each claim, or refuses it.
 
 pub(crate) mod backups;
+mod named;
 pub(crate) mod nodes;
 mod partners;
 pub(crate) mod recovery;
-mod refusal;
 mod target;
 
 use client::ObjectKey;
-use jiff::Timestamp;
 use volume_api::record::DataFault;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationSpec};
 
 pub use self::partners::{groups, with_partners};
-pub use self::refusal::Refusal;
-use crate::disks::{self, DataVerdict};
+use crate::disks::{self, DataVerdict, StandbyCopy, common_standby};
 use crate::facts::ClusterFacts;
 use crate::objects::volume_name;
+pub use crate::refusal::Refusal;
+use crate::{hand_written, last_backup};
 
 /// Operations in this namespace may name any released volume, because the namespace of its claim may be gone.
 pub(crate) const SYSTEM_NAMESPACE: &str = "kube-system";
@@ -26,17 +26,22 @@ pub fn resolve(facts: &ClusterFacts, namespace: &str, spec: &OperationSpec) -> R
     let mut plans = Vec::new();
     for names in with_partners(facts, namespace, spec) {
         let claims: Vec<_> = names.iter().map(|name| ObjectKey::new(namespace, name)).collect();
+        claims.iter().try_for_each(|claim| last_backup::require_done(facts, claim, spec))?;
         let volumes = || claims.iter().map(|claim| existing_volume(facts, claim)).collect::<Result<Vec<_>, _>>();
         plans.extend(match spec.action {
             OperationAction::Backup => volumes()?.iter().map(|volume| unchanged(facts, volume)).collect(),
             OperationAction::Move => move_group(facts, &volumes()?, spec)?,
             OperationAction::Promote => promote_group(facts, &volumes()?)?,
             OperationAction::Choose => choose_group(facts, &volumes()?, spec)?,
-            OperationAction::Restore | OperationAction::Recover => recovery::plan_group(facts, &claims, spec)?,
+            OperationAction::Restore | OperationAction::Recover => match spec.version() {
+                Some(id) => named::plan_group(facts, &claims, id, spec)?,
+                None => recovery::plan_group(facts, &claims, spec)?,
+            },
         });
     }
 
     for plan in &plans {
+        hand_written::check_plan(facts, plan)?;
         require_stoppable(facts, plan, spec)?;
     }
     Ok(plans)
@@ -116,7 +121,7 @@ fn settled_verdict(facts: &ClusterFacts, volume: &LocalVolume) -> Result<DataVer
 
 fn move_group(facts: &ClusterFacts, volumes: &[&LocalVolume], spec: &OperationSpec) -> Result<Vec<ClaimPlan>, Refusal> {
     let claims: Vec<_> = volumes.iter().map(|volume| volume.claim.clone()).collect();
-    let standby = volumes.iter().find_map(|volume| disks::standby_copy(facts, volume)).map(|(node, _)| node);
+    let standby = volumes.iter().find_map(|volume| disks::standby_copy(facts, volume)).map(|copy| copy.node);
     let to = match spec.node.as_deref().or(standby.filter(|node| nodes::require_fit(facts, &claims, node).is_ok())) {
         Some(node) => node,
         None => nodes::successor(facts, &claims, &volumes[0].node)?,
@@ -144,15 +149,6 @@ fn move_group(facts: &ClusterFacts, volumes: &[&LocalVolume], spec: &OperationSp
     Ok(plans)
 }
 
-/// The newest instant of which the volume and its partners have a copy. A crash may have left one of them a copy behind;
-/// the others keep that instant until all are newer.
-pub(crate) fn common_standby<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<(&'a str, Timestamp)> {
-    let (node, time) = disks::standby_copy(facts, volume)?;
-    let partners = facts.volumes.iter().filter(|other| other.shares_standby_with(volume));
-    let theirs = partners.filter_map(|other| disks::standby_copy(facts, other)).filter(|copy| copy.0 == node);
-    Some((node, theirs.map(|(_, time)| time).fold(time, Timestamp::min)))
-}
-
 fn promote_group(facts: &ClusterFacts, volumes: &[&LocalVolume]) -> Result<Vec<ClaimPlan>, Refusal> {
     let first = volumes[0];
     let mut is_any_lost = false;
@@ -171,13 +167,15 @@ fn promote_group(facts: &ClusterFacts, volumes: &[&LocalVolume]) -> Result<Vec<C
         });
     }
 
-    let (to, _) = common_standby(facts, first).ok_or_else(|| Refusal::NoStandby(first.claim.clone()))?;
+    let to = common_standby(facts, first).ok_or_else(|| Refusal::NoStandby(first.claim.clone()))?.node;
     if !facts.is_reachable(to) {
         return Err(Refusal::CopyOutOfReach(first.claim.clone(), to.to_owned()));
     }
 
     let plan = |volume: &&LocalVolume| match common_standby(facts, volume) {
-        Some((node, time)) if node == to => Ok(plan_for(facts, volume, DataSource::Standby { time }, to)),
+        Some(StandbyCopy { node, time, .. }) if node == to => {
+            Ok(plan_for(facts, volume, DataSource::Standby { time }, to))
+        }
         _ if volume.node == to => Ok(unchanged(facts, volume)),
         _ => Err(Refusal::PartnerWithoutStandby(volume.claim.clone(), to.to_owned())),
     };

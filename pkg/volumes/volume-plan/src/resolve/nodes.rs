@@ -29,6 +29,29 @@ pub fn is_forbidden(facts: &ClusterFacts, claims: &[ObjectKey], node: &str) -> b
     claims.iter().filter_map(|claim| facts.misfits.get(claim)?.get(node)).any(|misfit| misfit.is_forbidden)
 }
 
+/// The node that a person has `chosen`, or else the one that the data has `given`, or else the `old` one or its successor.
+pub fn for_restore(
+    facts: &ClusterFacts,
+    claims: &[ObjectKey],
+    chosen: Option<&str>,
+    given: Option<&str>,
+    old: &str,
+) -> Result<String, Refusal> {
+    let node = match (chosen, given) {
+        (Some(node), _) => {
+            // A selector may still name the lost machine, so only the class can refuse a person's choice.
+            if is_forbidden(facts, claims, node) {
+                require_fit(facts, claims, node)?;
+            }
+            node
+        }
+        (None, Some(node)) => node,
+        (None, None) if facts.is_reachable(old) && !is_forbidden(facts, claims, old) => old,
+        (None, None) => successor(facts, claims, old)?,
+    };
+    require_reachable(facts, node).map(|()| node.to_owned())
+}
+
 /// The best node in place of `old`. The choice depends only on that name, so volumes that shared a node share one again.
 pub fn successor<'a>(facts: &'a ClusterFacts, claims: &[ObjectKey], old: &str) -> Result<&'a str, Refusal> {
     let rank =

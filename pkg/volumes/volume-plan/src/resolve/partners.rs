@@ -6,8 +6,11 @@ use volume_api::volume_operation::{OperationAction, OperationSpec};
 use super::backups;
 use crate::facts::ClusterFacts;
 
-fn is_lasting(facts: &ClusterFacts, claim: &ObjectKey) -> bool {
-    facts.volume_of(claim).is_some_and(|volume| !facts.is_ephemeral(volume))
+fn comes_along(facts: &ClusterFacts, claim: &ObjectKey, spec: &OperationSpec) -> bool {
+    let changes_node = matches!(spec.action, OperationAction::Move | OperationAction::Promote);
+    facts
+        .volume_of(claim)
+        .is_some_and(|volume| !(facts.is_ephemeral(volume) || changes_node && volume.is_hand_written()))
 }
 
 /// The claims that share a pod with this one, or did so in the copy that it returns to.
@@ -25,7 +28,7 @@ fn beside(facts: &ClusterFacts, claim: &ObjectKey, spec: &OperationSpec) -> Vec<
     }
 
     // A deleted claim returns only if it is named.
-    let is_wanted = |name: &String| !spec.alone && is_lasting(facts, &ObjectKey::new(&claim.namespace, name));
+    let is_wanted = |name: &String| !spec.alone && comes_along(facts, &ObjectKey::new(&claim.namespace, name), spec);
     names.retain(|name| spec.claims.contains(name) || is_wanted(name));
     names
 }

@@ -2,6 +2,7 @@
 
 use client::ObjectKey;
 use jiff::Timestamp;
+use volume_api::catalogue::BackupEntry;
 use volume_api::copy_rules::wants_backups;
 use volume_api::inventory::DataRole;
 use volume_api::record::Beginning;
@@ -10,16 +11,31 @@ use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, Opera
 
 use super::target::{self, RestoreTarget};
 use super::{Refusal, backups, common_standby, nodes, settled_verdict};
-use crate::disks::{self, DataVerdict};
+use crate::disks::{self, DataVerdict, StandbyCopy};
 use crate::facts::ClusterFacts;
+use crate::recency::Recency;
 
 /// The options of one claim.
-struct ClaimOptions {
+struct ClaimOptions<'a> {
     key: ObjectKey,
     /// Its source works on any node, unless it is `Unchanged` or `Directory`. Its node is the preferred one.
     plan: ClaimPlan,
     /// Better sources, each on one node.
-    local: Vec<(String, DataSource)>,
+    local: Vec<LocalSource<'a>>,
+}
+
+struct LocalSource<'a> {
+    node: &'a str,
+    source: DataSource,
+    recency: Recency<'a>,
+}
+
+fn newest<'a>(all: impl Iterator<Item = &'a LocalSource<'a>>) -> Option<&'a LocalSource<'a>> {
+    all.max_by(|a, b| a.recency.compare(&b.recency))
+}
+
+fn source_of(backup: &BackupEntry) -> DataSource {
+    DataSource::Backup { repository: backup.repository.to_string(), time: backup.time }
 }
 
 pub fn plan_group(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSpec) -> Result<Vec<ClaimPlan>, Refusal> {
@@ -34,7 +50,7 @@ pub fn plan_group(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSp
         all.push(options);
     }
 
-    let is_filled = |it: &&ClaimOptions| it.plan.has_work() && it.plan.source != DataSource::Directory;
+    let is_filled = |it: &&ClaimOptions<'_>| it.plan.has_work() && it.plan.source != DataSource::Directory;
     let Some(filled) = all.iter().find(is_filled) else {
         return Ok(all.into_iter().map(|options| options.plan).collect());
     };
@@ -51,7 +67,7 @@ pub fn plan_group(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSp
 pub fn require_one_instant(facts: &ClusterFacts, claims: &[ObjectKey], plans: &[ClaimPlan]) -> Result<(), Refusal> {
     let has_copy = |claim: &ObjectKey, time| {
         let standby = facts.volume_of(claim).and_then(|volume| common_standby(facts, volume));
-        standby.is_some_and(|copy| copy.1 == time)
+        standby.is_some_and(|copy| copy.time == time)
             || facts.backups.entries.iter().any(|entry| entry.repository.claim == *claim && entry.time == time)
     };
     let stays =
@@ -69,38 +85,29 @@ pub fn require_one_instant(facts: &ClusterFacts, claims: &[ObjectKey], plans: &[
     Ok(())
 }
 
-fn choose_node(facts: &ClusterFacts, all: &[ClaimOptions], old: &str, spec: &OperationSpec) -> Result<String, Refusal> {
+fn choose_node(
+    facts: &ClusterFacts,
+    all: &[ClaimOptions<'_>],
+    old: &str,
+    spec: &OperationSpec,
+) -> Result<String, Refusal> {
     let claims: Vec<_> = all.iter().map(|options| options.key.clone()).collect();
     let with_source = |source| all.iter().find(|it| it.plan.source == source).map(|it| it.plan.node.as_str());
-    let newest = all.iter().flat_map(|options| &options.local).max_by_key(|(_, source)| source.time());
-    let given = with_source(DataSource::Directory)
-        .or(newest.map(|(node, _)| node.as_str()))
-        .or(with_source(DataSource::Unchanged));
-
-    let node = match (spec.node.as_deref(), given) {
-        (Some(node), _) => {
-            // A selector may still name the lost machine, so only the class can refuse a person's choice.
-            if nodes::is_forbidden(facts, &claims, node) {
-                nodes::require_fit(facts, &claims, node)?;
-            }
-            node
-        }
-        (None, Some(node)) => node,
-        (None, None) if facts.is_reachable(old) && !nodes::is_forbidden(facts, &claims, old) => old,
-        (None, None) => nodes::successor(facts, &claims, old)?,
-    };
-    nodes::require_reachable(facts, node).map(|()| node.to_owned())
+    let best = newest(all.iter().filter_map(|options| newest(options.local.iter())));
+    let given =
+        with_source(DataSource::Directory).or(best.map(|best| best.node)).or(with_source(DataSource::Unchanged));
+    nodes::for_restore(facts, &claims, spec.node.as_deref(), given, old)
 }
 
-fn place(facts: &ClusterFacts, options: ClaimOptions, node: &str) -> Result<ClaimPlan, Refusal> {
+fn place(facts: &ClusterFacts, options: ClaimOptions<'_>, node: &str) -> Result<ClaimPlan, Refusal> {
     let ClaimOptions { key, mut plan, local } = options;
-    let best = local.iter().filter(|(holder, _)| holder == node).max_by_key(|(_, source)| source.time());
-    let standby = local.iter().find(|(_, source)| matches!(source, DataSource::Standby { .. }));
+    let best = newest(local.iter().filter(|it| it.node == node));
+    let standby = local.iter().find(|it| matches!(it.source, DataSource::Standby { .. }));
     match (&plan.source, best, standby) {
         (DataSource::Directory, ..) => return Ok(plan),
         (DataSource::Unchanged, ..) if plan.node != node => plan.source = DataSource::Moved,
-        (_, Some((_, source)), _) => plan.source = source.clone(),
-        (_, None, Some((holder, _))) => return Err(Refusal::NewerStandby(key, holder.clone())),
+        (_, Some(best), _) => plan.source = best.source.clone(),
+        (_, None, Some(copy)) => return Err(Refusal::NewerStandby(key, copy.node.to_owned())),
         (DataSource::Empty, ..) if plan.has_work() && facts.is_unsupported(node) => {
             return Err(Refusal::NodeTooOld(node.to_owned()));
         }
@@ -116,7 +123,11 @@ fn no_backup(claim: &ObjectKey, spec: &OperationSpec) -> Refusal {
     if spec.time.is_some() { Refusal::NoBackupInTime(claim.clone()) } else { Refusal::NoBackup(claim.clone()) }
 }
 
-fn options_of(facts: &ClusterFacts, original: &ObjectKey, spec: &OperationSpec) -> Result<ClaimOptions, Refusal> {
+fn options_of<'a>(
+    facts: &'a ClusterFacts,
+    original: &ObjectKey,
+    spec: &OperationSpec,
+) -> Result<ClaimOptions<'a>, Refusal> {
     let key =
         spec.new_claim.as_ref().map_or_else(|| original.clone(), |name| ObjectKey::new(&original.namespace, name));
     let target = target::find(facts, &key, spec)?;
@@ -149,7 +160,7 @@ fn options_of(facts: &ClusterFacts, original: &ObjectKey, spec: &OperationSpec) 
         }
         RestoreTarget::New(name) => match backups::choose(facts, original, spec)? {
             Some(backup) => {
-                let source = DataSource::Backup { repository: backup.repository.to_string(), time: backup.time };
+                let source = source_of(backup);
                 plan = ClaimPlan {
                     volume: name.to_owned(),
                     node: backup.description.node.clone(),
@@ -169,12 +180,12 @@ fn options_of(facts: &ClusterFacts, original: &ObjectKey, spec: &OperationSpec) 
 }
 
 /// The backup that goes into an existing volume.
-fn backup_for(
-    facts: &ClusterFacts,
+fn backup_for<'a>(
+    facts: &'a ClusterFacts,
     volume: &LocalVolume,
     original: &ObjectKey,
     spec: &OperationSpec,
-) -> Result<Option<DataSource>, Refusal> {
+) -> Result<Option<&'a BackupEntry>, Refusal> {
     let Some(backup) = backups::choose(facts, original, spec)? else { return Ok(None) };
     let is_open = spec.time.is_none() && spec.from_volume.is_none() && spec.new_claim.is_none();
     if let Some(other) = facts.volume(&backup.repository.volume).filter(|other| other.name != volume.name)
@@ -184,7 +195,7 @@ fn backup_for(
     {
         return Err(Refusal::Retained(original.clone(), other.name.clone()));
     }
-    Ok(Some(DataSource::Backup { repository: backup.repository.to_string(), time: backup.time }))
+    Ok(Some(backup))
 }
 
 pub(crate) fn is_empty(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
@@ -219,7 +230,7 @@ fn replacement(
     // The volume is not lost, so its own backups have no precedence over those of an earlier one.
     let restore = OperationSpec { action: OperationAction::Restore, ..spec.clone() };
     match backup_for(facts, volume, original, &restore)? {
-        Some(backup) => Ok(backup),
+        Some(backup) => Ok(source_of(backup)),
         None if is_restore && spec.claims.iter().any(|name| *name == original.name) => Err(no_backup(original, spec)),
         None => Ok(DataSource::Unchanged),
     }
@@ -229,13 +240,20 @@ pub(crate) fn has_opted_out(facts: &ClusterFacts, volume: &LocalVolume) -> bool 
     facts.claim_of(volume).is_some_and(|claim| !wants_backups(claim))
 }
 
+/// A backup gets its counter at its start. So the times decide about a standby copy that began while the last backup ran.
+fn is_later_than(volume: &LocalVolume, copy: &StandbyCopy<'_>, backup: &BackupEntry) -> bool {
+    let last = volume.record.backup.last.as_ref().filter(|last| last.time == backup.time);
+    let is_overtaken = last.is_some_and(|last| last.counter >= Some(copy.recency.counter)) && copy.time < backup.time;
+    copy.recency.compare(&Recency::of_backup(backup)).is_gt() && !is_overtaken
+}
+
 /// The sources for a volume whose directory is missing or out of reach, as [`ClaimOptions`] has them.
-fn refill(
-    facts: &ClusterFacts,
-    volume: &LocalVolume,
+fn refill<'a>(
+    facts: &'a ClusterFacts,
+    volume: &'a LocalVolume,
     original: &ObjectKey,
     spec: &OperationSpec,
-) -> Result<(DataSource, Vec<(String, DataSource)>), Refusal> {
+) -> Result<(DataSource, Vec<LocalSource<'a>>), Refusal> {
     let claim = || volume.claim.clone();
     let mut away = disks::unheard(facts, volume).into_iter().chain([volume.node.clone()]);
     if let (Some(node), false) = (away.rfind(|node| facts.is_lost(node)), spec.replace || spec.machine_is_off) {
@@ -243,25 +261,29 @@ fn refill(
     }
 
     let is_restore = spec.action == OperationAction::Restore;
-    let is_in_time = |time: Timestamp| spec.time.is_none_or(|limit| time <= limit);
     let standby = common_standby(facts, volume);
     let (backup, trouble) = match backup_for(facts, volume, original, spec) {
         Ok(backup) => (backup, None),
         Err(refusal) => (None, Some(refusal)),
     };
-    let backup_time = backup.as_ref().and_then(DataSource::time);
+    // A later copy with an earlier time is from a wrong clock.
+    let is_in_time =
+        |time: Timestamp| spec.time.is_none_or(|limit| time <= limit && backup.is_none_or(|it| it.time < time));
 
     let mut local =
         if is_restore { Vec::new() } else { old_directories(facts, volume, backup.is_none() && standby.is_none()) };
-    local.retain(|(_, source)| source.time().is_none_or(|time| Some(time) > backup_time && is_in_time(time)));
-    match standby.filter(|(_, time)| Some(*time) > backup_time) {
-        Some((node, time)) if !is_restore && is_in_time(time) && facts.is_reachable(node) => {
-            local.push((node.to_owned(), DataSource::Standby { time }));
+    local.retain(|it| backup.is_none_or(|backup| it.recency.compare(&Recency::of_backup(backup)).is_gt()));
+    local.retain(|it| it.source.time().is_none_or(is_in_time));
+    match standby.filter(|copy| backup.is_none_or(|backup| is_later_than(volume, copy, backup))) {
+        Some(StandbyCopy { node, time, recency }) if !is_restore && is_in_time(time) && facts.is_reachable(node) => {
+            local.push(LocalSource { node, source: DataSource::Standby { time }, recency });
         }
-        Some((node, _)) if !spec.replace && facts.is_reachable(node) => {
+        Some(StandbyCopy { node, .. }) if !spec.replace && facts.is_reachable(node) => {
             return Err(Refusal::NewerStandby(claim(), node.to_owned()));
         }
-        Some((node, _)) if !spec.replace => return Err(Refusal::CopyOutOfReach(claim(), node.to_owned())),
+        Some(StandbyCopy { node, .. }) if !spec.replace => {
+            return Err(Refusal::CopyOutOfReach(claim(), node.to_owned()));
+        }
         _ => {}
     }
 
@@ -273,11 +295,11 @@ fn refill(
     }
 
     // A wrong bucket or key must not end in an empty volume.
-    let recorded = volume.record.backup.last.as_ref().map(|copy| copy.time);
-    let has_newer = local.iter().any(|(_, source)| source.time() > recorded);
+    let recorded = volume.record.backup.last.as_ref().map(|copy| copy.counter());
+    let has_newer = local.iter().any(|it| it.source.time().is_some() && Some(it.recency.counter) >= recorded);
     let expects_backup = is_restore || recorded.is_some() || spec.time.is_some() || spec.from_volume.is_some();
     match (backup, trouble) {
-        (Some(backup), _) => Ok((backup, local)),
+        (Some(backup), _) => Ok((source_of(backup), local)),
         (None, Some(refusal)) if !has_newer => Err(refusal),
         (None, None) if expects_backup && !has_newer && !has_opted_out(facts, volume) => Err(no_backup(original, spec)),
         (None, _) => Ok((DataSource::Empty, local)),
@@ -286,20 +308,27 @@ fn refill(
 
 /// The earlier directories of a volume. Only a move sets its directory aside at the moment of the last write; all others may be
 /// much older than their time, and count only as a last resort.
-fn old_directories(facts: &ClusterFacts, volume: &LocalVolume, is_last_resort: bool) -> Vec<(String, DataSource)> {
+fn old_directories<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume, is_last_resort: bool) -> Vec<LocalSource<'a>> {
     let known = disks::known_version(facts, volume);
     let mut found = Vec::new();
     for (node, held) in facts.held(&volume.name).filter(|(_, held)| !held.is_empty) {
+        let recency = Recency::of_held(held);
         match &held.role {
             DataRole::SetAside { id, time } => {
                 let is_original =
                     volume.record.old_directories.iter().any(|old| old.id == *id && old.remove_at.is_some());
                 let is_continued = disks::version_of(held).zip(known).is_some_and(|(own, known)| known.continues(own));
                 if is_original || is_continued && !disks::is_undone(volume, held) || is_last_resort {
-                    found.push((node.to_owned(), DataSource::SetAside { id: id.clone(), time: *time }));
+                    found.push(LocalSource {
+                        node,
+                        source: DataSource::SetAside { id: id.clone(), time: *time },
+                        recency,
+                    });
                 }
             }
-            DataRole::Live if is_last_resort => found.push((node.to_owned(), DataSource::Directory)),
+            DataRole::Live if is_last_resort => {
+                found.push(LocalSource { node, source: DataSource::Directory, recency })
+            }
             _ => {}
         }
     }

@@ -1,6 +1,7 @@
 //! Finds the volume that a restore fills.
 
 use client::ObjectKey;
+use volume_api::catalogue::BackupEntry;
 use volume_api::inventory::{DataRole, HeldData};
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationSpec};
@@ -96,10 +97,10 @@ fn surviving<'a>(
     let created = |volume: &LocalVolume| volume.object.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let retained = facts.volumes.iter().filter(|it| it.claim == *key && is_retained(facts, it) && is_wanted(&it.name));
     let Some(volume) = retained.max_by_key(|volume| created(volume)) else { return Ok(None) };
+    // The newest backup is later than any of the retained volume, whatever their times say.
+    let is_later = |entry: &BackupEntry| volume.record.backup.last.is_some() || Some(entry.time) > created(volume);
     match newest {
-        Some(later)
-            if wanted.is_none() && later.repository.volume != volume.name && Some(later.time) > created(volume) =>
-        {
+        Some(later) if wanted.is_none() && later.repository.volume != volume.name && is_later(later) => {
             let volumes = [volume.name.clone(), later.repository.volume.clone()];
             Err(Refusal::SeveralVolumes { claim: key.clone(), volumes })
         }

@@ -8,11 +8,11 @@ use volume_api::standby::PromotionObstacle;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationSpec, OperationStep, VolumeOperation};
 
-use crate::disks::DataVerdict;
+use crate::disks::{DataVerdict, StandbyCopy, common_standby, directories};
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 use crate::operation::endings::time_left;
-use crate::resolve::{SYSTEM_NAMESPACE, common_standby, with_partners};
+use crate::resolve::{SYSTEM_NAMESPACE, nodes, with_partners};
 
 /// The delay after an operation that has failed or was cancelled.
 const RETRY: Duration = Duration::from_secs(60);
@@ -37,8 +37,37 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -
         DataVerdict::Present | DataVerdict::Unknown if is_drained(facts, volume) => {
             request(facts, volume, spec(OperationAction::Move))
         }
+        DataVerdict::Present if awaits_scheduler(facts, volume) => {
+            // Room that becomes free on another node brings no event.
+            if strands_pod(facts, volume) {
+                request(facts, volume, spec(OperationAction::Move))
+            } else {
+                vec![Effect::Wait(RETRY)]
+            }
+        }
         _ => Vec::new(),
     }
+}
+
+/// Whether a pod waits for a node, and all its volumes may follow it. The facts then need the misfits of the claim.
+/// The first name decides for the group.
+pub fn awaits_scheduler(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
+    let waits = |member: &LocalVolume| {
+        let pods = facts.pods_of(member);
+        member.record.follows_pod
+            && !member.is_hand_written()
+            && member.operation().is_none()
+            && !pods.is_empty()
+            && pods.iter().all(|pod| pod.node.is_empty())
+    };
+    waits(volume) && group(facts, volume).iter().all(|member| waits(member) && member.name >= volume.name)
+}
+
+/// Whether the pod cannot run on the volume's node, but on another.
+fn strands_pod(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
+    let fits = |node: &String| nodes::require_fit(facts, std::slice::from_ref(&volume.claim), node).is_ok();
+    // A directory that has returned is set aside first, so that the status tells of it.
+    directories(facts, volume).count() == 1 && !fits(&volume.node) && facts.nodes.keys().any(fits)
 }
 
 /// The namespace of the volume's operations, and the name by which they know it.
@@ -79,13 +108,14 @@ fn group<'a>(facts: &'a ClusterFacts, volume: &LocalVolume) -> Vec<&'a LocalVolu
     let spec = OperationSpec { claims: vec![volume.claim.name.to_string()], ..OperationSpec::default() };
     let names = with_partners(facts, namespace, &spec).concat();
     let all = names.iter().filter_map(|name| facts.volume_of(&ObjectKey::new(namespace, name)));
-    all.filter(|other| other.node == volume.node).collect()
+    all.filter(|other| other.node == volume.node && !other.is_hand_written()).collect()
 }
 
 /// Whether the pods have left a cordoned node, and their successors need the volumes. The first name decides for the group.
 fn is_drained(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
     if !facts.nodes.get(&volume.node).is_some_and(|node| node.is_cordoned && !node.is_lost)
         || facts.is_ephemeral(volume)
+        || volume.is_hand_written()
     {
         return false;
     }
@@ -102,7 +132,7 @@ fn is_drained(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
 /// `None` if the class allows a promotion, and the pods have surely stopped. The first name among the lost decides for the group.
 fn promotion_obstacle(facts: &ClusterFacts, volume: &LocalVolume) -> Option<Vec<Effect>> {
     // A person who has deleted the Node can also promote.
-    let (Some(node), Some((to, time)), Some(own)) =
+    let (Some(node), Some(StandbyCopy { node: to, .. }), Some(own)) =
         (facts.nodes.get(&volume.node), common_standby(facts, volume), &volume.record.loss)
     else {
         return Some(Vec::new());
@@ -119,6 +149,7 @@ fn promotion_obstacle(facts: &ClusterFacts, volume: &LocalVolume) -> Option<Vec<
         let loss = member.record.loss.as_ref().unwrap_or(own);
         let has_stopped = !loss.permits.iter().any(|uid| node.permits.contains(uid))
             && facts.pods_of(member).iter().all(|pod| pod.node.is_empty());
+        let time = member.record.standby.last_time(loss.since).unwrap_or_default();
         let verdict = match member.standby_settings() {
             _ if !member.record.unheard.is_empty() => Err(PromotionObstacle::Restored),
             Some(Ok(settings)) => settings.may_promote(time, loss, has_stopped || !node.is_lost, facts.now),
@@ -130,11 +161,11 @@ fn promotion_obstacle(facts: &ClusterFacts, volume: &LocalVolume) -> Option<Vec<
             Err(PromotionObstacle::Delay(left)) => return Some(vec![Effect::Wait(left)]),
             Err(PromotionObstacle::Running) => return Some(Vec::new()),
             Err(obstacle) => {
-                let ObjectKey { namespace, name } = &member.claim;
-                let state = if node.is_lost { "is lost" } else { "has lost the data" };
+                let (state, flag) =
+                    if node.is_lost { ("is lost", " --machine-is-off") } else { ("has lost the data", "") };
                 let text = format!(
                     "Node {} {state}, and the copy on {to} is not promoted, because {obstacle}. To start from it, run \
-                     `coracle volume promote -n {namespace} {name}`",
+                     `coracle recover{flag}`",
                     member.node
                 );
                 return Some(vec![Effect::warning(member, "StandbyNotPromoted", text)]);

@@ -1,5 +1,6 @@
 //! Work on nodes for which no operation waits.
 
+use volume_api::data_report::list_command;
 use volume_api::inventory::DataRole;
 use volume_api::job::{Task, UnpackTask};
 use volume_api::record::OldDirectory;
@@ -23,8 +24,25 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -
         None if is_present && volume.record.operation.is_none() => {
             rescue(facts, volume).unwrap_or_else(|| remove(facts, volume))
         }
-        None => Vec::new(),
+        None => remove_remains(facts, volume),
     }
+}
+
+/// Removes what a failed restore has unpacked. A node reports every copy that is whole.
+fn remove_remains(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
+    let record = &volume.record;
+    let has_copy = |node: &str| {
+        facts.held(&volume.name).any(|(it, held)| it == node && matches!(held.role, DataRole::Copy { .. }))
+    };
+    let is_useless = |node: &&String| {
+        facts.has_reported(node) && !has_copy(node) && record.standby_node.is_none() && record.operation.is_none()
+    };
+    record.copies_on.iter().find(is_useless).map_or(Vec::new(), |node| remove_copies(volume, node))
+}
+
+fn remove_copies(volume: &LocalVolume, node: &str) -> Vec<Effect> {
+    let done = Effect::change(volume, |volume| volume.record.copies_on.retain(|other| other != node));
+    vec![Effect::job(volume, node, Task::RemoveCopies(volume.location())), done]
 }
 
 fn answers(facts: &ClusterFacts, node: &str) -> bool {
@@ -92,7 +110,8 @@ fn set_aside(facts: &ClusterFacts, volume: &LocalVolume) -> Option<Vec<Effect>> 
     let index = volume.record.old_directories.iter().position(is_due)?;
     let OldDirectory { node, id, path, .. } = &volume.record.old_directories[index];
 
-    let text = format!("The old directory on {node} is now {}. `coracle volume prune` removes it", path.display());
+    let text =
+        format!("The old directory on {node} is now {}. `{}` lists it", path.display(), list_command(&volume.claim));
     Some(vec![
         Effect::job(
             volume,
@@ -121,8 +140,7 @@ fn remove(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
         !volume.is_ending() && (has_last || record.standby_node.as_ref() == Some(node))
     };
     if let Some(node) = record.copies_on.iter().find(|node| !is_needed(node) && answers(facts, node)) {
-        let done = Effect::change(volume, |volume| volume.record.copies_on.retain(|other| other != node));
-        return vec![Effect::job(volume, node, Task::RemoveCopies(volume.location())), done];
+        return remove_copies(volume, node);
     }
 
     let originals = record.old_directories.iter().filter(|old| old.is_set_aside && answers(facts, &old.node));

@@ -8,11 +8,13 @@ mod standby;
 
 use std::time::Duration;
 
+use volume_api::catalogue::BackupEntry;
+use volume_api::counter::CopyCounter;
 use volume_api::record::Beginning;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::OperationSpec;
 
-pub use self::automatic::address;
+pub use self::automatic::{address, awaits_scheduler};
 pub use self::standby::{CHOSEN_NODE, may_copy, standby_node};
 use crate::disks::{self, DataVerdict};
 use crate::effect::Effect;
@@ -57,6 +59,32 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
         effects.extend(chores::next(facts, volume, &verdict));
     }
     effects
+}
+
+/// Whether the record may lack the counters of some backups: the store was restored, or the volume is new to its claim.
+pub fn needs_recount(cluster: &str, volume: &LocalVolume) -> bool {
+    volume.record.counted_for != counting_scope(cluster, volume)
+}
+
+fn counting_scope(cluster: &str, volume: &LocalVolume) -> String {
+    let claim = volume.object.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.as_deref());
+    format!("{cluster}/{}", claim.unwrap_or_default())
+}
+
+/// The counter of the next copy of these volumes. For a backup, the facts need the backups of those that [`needs_recount`].
+pub fn next_counter(facts: &ClusterFacts, volumes: &[LocalVolume]) -> CopyCounter {
+    let recorded = volumes.iter().filter_map(|volume| volume.record.counter);
+    let stamped = facts.all_held().filter_map(|(_, held)| held.stamp.as_ref()?.counter);
+    let listed = facts.backups.entries.iter().map(BackupEntry::counter);
+    CopyCounter::after(recorded.chain(stamped).chain(listed), facts.now)
+}
+
+/// The record gets the counter before the backup begins, because a crash may follow its commit.
+pub fn reserve_counter(facts: &ClusterFacts, volume: &mut LocalVolume, counter: CopyCounter) {
+    volume.record.counter = volume.record.counter.max(Some(counter));
+    if facts.backups.unreadable.iter().all(|(name, _)| name.claim != volume.claim) {
+        volume.record.counted_for = counting_scope(&facts.cluster, volume);
+    }
 }
 
 /// The beginning of a volume that the provisioner has created empty. The facts need the backups of its claim.

@@ -1,12 +1,13 @@
 //! The changes of a volume's record that follow from the facts alone.
 
 use apimachinery::validation::is_dns1123_subdomain;
+use volume_api::counter::is_in_future;
 use volume_api::data_report;
 use volume_api::inventory::DataRole;
 use volume_api::record::{Beginning, CompleteCopy, CopyState, DataFault, NodeLoss, OldDirectory, VolumeRecord};
 use volume_api::volume::LocalVolume;
 
-use crate::disks::{self, DataVerdict};
+use crate::disks::{self, DataVerdict, StandbyCopy};
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 use crate::operation::endings::{old_directory, release};
@@ -29,6 +30,9 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdic
     if record.beginning == Beginning::AwaitsRestore && record.version.is_some() {
         record.beginning = Beginning::Settled;
     }
+    if facts.pods_of(volume).iter().any(|pod| pod.has_started && !pod.is_deleting && pod.node == volume.node) {
+        record.follows_pod = false;
+    }
     if !volume.is_bound() {
         record.backup_request = None;
     }
@@ -48,8 +52,8 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdic
     }
     observe_old_directories(facts, volume, record);
 
-    // The operation ended while the volume's Node did not exist.
-    if volume.is_closed() && record.operation.is_none() {
+    // The operation ended while the volume's Node did not exist. A volume with a grant still waits for its operation.
+    if volume.is_closed() && record.operation.is_none() && record.granted.is_none() {
         release(facts, &mut observed, None);
     }
     hold_while_needed(facts, &mut observed);
@@ -70,8 +74,11 @@ fn observe_standby(facts: &ClusterFacts, volume: &LocalVolume, record: &mut Volu
     }
 
     match (disks::standby_copy(facts, volume), record.standby.last.take()) {
-        (Some((node, time)), last) => {
-            record.standby.last = Some(CompleteCopy { node: node.to_owned(), time, ..last.unwrap_or_default() });
+        (Some(StandbyCopy { node, time, recency }), last) => {
+            let counter = Some(recency.counter);
+            record.counter = record.counter.max(counter);
+            record.standby.last =
+                Some(CompleteCopy { node: node.to_owned(), time, counter, ..last.unwrap_or_default() });
             record.standby_node.get_or_insert_with(|| node.to_owned());
         }
         (None, Some(last)) => record.standby.fail(facts.now, &format!("node {} no longer has the copy", last.node)),
@@ -82,7 +89,11 @@ fn observe_standby(facts: &ClusterFacts, volume: &LocalVolume, record: &mut Volu
 /// A pod without a grace period leaves the API while it may still run. So the permits are noted while the node still
 /// lists them; they stay there for at least 30 s after the loss.
 fn observed_loss(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -> Option<NodeLoss> {
-    let recorded = volume.record.loss.clone();
+    // A clock that was fast must not put off the promotion.
+    let mut recorded = volume.record.loss.clone();
+    if let Some(loss) = recorded.as_mut().filter(|loss| is_in_future(loss.since, facts.now)) {
+        loss.since = facts.now;
+    }
     if volume.standby_settings().is_none() || volume.record.beginning == Beginning::AwaitsRestore {
         return None;
     }
@@ -131,8 +142,10 @@ fn observe_old_directories(facts: &ClusterFacts, volume: &LocalVolume, record: &
         let is_listed = record.old_directories.iter().any(|old| old.node == node && !old.is_set_aside);
         if let (Some(version), false) = (disks::version_of(held), is_listed) {
             let end = if disks::is_undone(volume, held) { disks::UNDONE } else { "" };
-            let id = format!("{}-epoch-{}{end}", facts.now.strftime(disks::ID_FORMAT), version.epoch);
-            record.old_directories.push(old_directory(volume, node, id));
+            let id = format!("{}{}{}{end}", facts.now.strftime(disks::ID_FORMAT), disks::RETURNED, version.epoch);
+            let is_continued = disks::known_version(facts, volume).is_some_and(|known| known.continues(version));
+            let was_passed_over = !is_continued && end.is_empty() && !held.is_empty && record.writes_lost.is_none();
+            record.old_directories.push(OldDirectory { was_passed_over, ..old_directory(volume, node, id) });
         }
     }
 }
@@ -147,7 +160,7 @@ fn hold_while_needed(facts: &ClusterFacts, volume: &mut LocalVolume) {
 pub fn events(before: &LocalVolume, now: &LocalVolume, verdict: &DataVerdict) -> Vec<Effect> {
     let is_news = before.record.fault != now.record.fault && !matches!(verdict, DataVerdict::Elsewhere(_));
     match data_report::fault(now) {
-        Some((reason, text)) if is_news => vec![Effect::warning(now, reason, text)],
+        Some((reason, text)) if is_news && now.record.granted.is_none() => vec![Effect::warning(now, reason, text)],
         _ => Vec::new(),
     }
 }

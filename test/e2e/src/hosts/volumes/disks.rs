@@ -123,6 +123,8 @@ fn spare(hosts: &mut [Host]) -> anyhow::Result<()> {
     hosts[2].coracle("snapshot restore /var/lib/coracle/moved")?;
     hosts[2].launch("server")?;
     let copy = hosts[2].kubectl()?;
+    // Otherwise the deletion would wait for a last backup, which the node refuses too.
+    copy.until_ok("annotate pv --all --overwrite coracle.io/backup=none")?;
     copy.until_ok("delete namespace idle --wait=false")?;
     let said = until_event(&copy, "VolumeFailedDelete")?;
     ensure!(said.contains("but the node follows"), "{said}");

@@ -2,6 +2,7 @@
 
 pub mod application;
 pub mod backups;
+pub mod coverage;
 pub mod databases;
 pub mod disks;
 pub mod drains;
@@ -10,9 +11,12 @@ mod ledger;
 pub mod operations;
 pub mod recovery;
 pub mod released;
+pub mod small_disks;
 pub mod standby;
+pub mod undo;
 pub mod upgrade;
 pub mod upkeep;
+pub mod versions;
 
 use std::path::PathBuf;
 

@@ -180,7 +180,7 @@ impl Administrator {
         format!("recover --recovery-key={} {flags}", self.key)
     }
 
-    fn command(&self, host: &Host, flags: &str) -> Command {
+    pub fn command(&self, host: &Host, flags: &str) -> Command {
         let mut command = host.command(&host.program);
         // The command may start a server, which must not start this machine's watchdog.
         command.args(self.line(flags).split(' ')).env("CORACLE_WATCHDOG_DEVICE", "/run/no-watchdog");
@@ -196,7 +196,7 @@ impl Administrator {
     }
 
     /// Returns a moment after all writes so far, when the bucket has it.
-    fn archived_moment(&self, server: &Host) -> anyhow::Result<Timestamp> {
+    pub fn archived_moment(&self, server: &Host) -> anyhow::Result<Timestamp> {
         let moment = Timestamp::from_second(Timestamp::now().as_second() + 3)?;
         eventually(|| {
             let drill =

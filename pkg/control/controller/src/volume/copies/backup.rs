@@ -5,24 +5,19 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::EventType::Warning;
 use client::WorkQueue;
 use compact_str::CompactString;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kube::api::ObjectMeta;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use volume_api::copy_rules::{CopyObstacle, wants_backups};
-use volume_api::job::{
-    BackupPolicy, CopyMethod, FileRoute, JobOutcome, PRUNE_FAILED, SavePurpose, SaveTask, Task, VolumeToSave,
-};
-use volume_api::keys;
-use volume_api::record::{BackupDescription, Beginning, CopyState, VolumeRecord};
-use volume_api::retention::Retention;
+use volume_api::backup_request::BackupLifetime;
+use volume_api::copy_rules::{CopyObstacle, has_stale_destination, wants_backups};
+use volume_api::counter::is_in_future;
+use volume_api::job::CopyMethod;
+use volume_api::record::{Beginning, CopyState, VolumeRecord};
 use volume_api::volume::LocalVolume;
 
-use super::jobs::{NodeJob, REPORT_OFTEN, REPORT_RARELY, StepError, failed, is_same_intent};
+use super::jobs::failed;
 use super::{NAME, VolumeCopyController, backup_times, group};
 use crate::skeleton::{ControllerTasks, Error, SyncResult};
 
@@ -32,9 +27,6 @@ const RETRY_MAX: Duration = Duration::from_secs(30 * 60);
 /// How long a request waits for the controller's first look at a volume.
 const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(30);
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-/// Keeps the description of a backup small.
-const NEIGHBOURS_MAX: usize = 256;
-const TURNED_OFF: &str = "backups of volumes are turned off; run `coracle settings set volume-backups=true`";
 
 pub(super) struct BackupQueue {
     /// By volume.
@@ -51,7 +43,7 @@ struct RunningBackups {
 }
 
 /// Keeps other workers away from the volumes of a group.
-struct GroupTurn<'a> {
+pub(super) struct GroupTurn<'a> {
     backups: &'a BackupQueue,
     names: Vec<String>,
 }
@@ -67,7 +59,7 @@ impl BackupQueue {
         self.queue.add(volume.into());
     }
 
-    fn take_turn(&self, group: &[LocalVolume]) -> Option<GroupTurn<'_>> {
+    pub fn take_turn(&self, group: &[LocalVolume]) -> Option<GroupTurn<'_>> {
         let names: Vec<String> = group.iter().map(|volume| volume.name.clone()).collect();
         let mut running = self.running.lock();
         if names.iter().any(|name| running.volumes.contains(name)) {
@@ -99,13 +91,34 @@ fn created(volume: &LocalVolume) -> Timestamp {
     volume.object.metadata.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default()
 }
 
-fn open_request(volume: &LocalVolume) -> Option<&String> {
+pub(super) fn open_request(volume: &LocalVolume) -> Option<&String> {
     volume.record.open_backup_request()
 }
 
 impl VolumeCopyController {
+    /// `None` while backups are off.
+    pub(super) fn destination(&self) -> Option<&str> {
+        self.settings.backups.as_ref().map(|schedule| &*schedule.destination)
+    }
+
     async fn sync_backup(&self, name: &str) -> SyncResult {
-        let Some(volume) = self.cached(name).filter(LocalVolume::is_bound) else { return Ok(None) };
+        let Some(volume) = self.cached(name) else { return self.sync_adoption(name).await };
+        if volume.is_released() {
+            return self.sync_last_backup(volume).await;
+        }
+        if !volume.is_bound() {
+            return Ok(None);
+        }
+        if let Some(node) = self.node_after_drift(&volume) {
+            let follow = |now: &mut LocalVolume| {
+                if *now == volume {
+                    now.node.clone_from(&node);
+                    now.record.request_backup(&self.context.now().to_string(), BackupLifetime::ByRetention);
+                }
+            };
+            return self.update(name, follow).await.map(|()| None);
+        }
+
         let record = &volume.record;
         if self.settings.backups.is_none() && record.backup_request.is_none() && !record.backup.is_expected {
             return self.forget_backups(&volume).await;
@@ -140,12 +153,19 @@ impl VolumeCopyController {
     }
 
     /// Records whether a backup is expected and by when, and ends a request that needs none.
-    fn settle_backup(&self, record: &mut VolumeRecord, is_wanted: bool) {
+    pub(super) fn settle_backup(&self, record: &mut VolumeRecord, is_wanted: bool) {
         let schedule = if is_wanted { self.settings.backups.as_ref() } else { None };
         let state = &mut record.backup;
         record.is_excluded = !is_wanted;
         state.is_expected = schedule.is_some();
         state.overdue_at = schedule.and_then(|it| backup_times::overdue_at(state.attempted?, &*it.next_time));
+        state.has_old_destination = schedule.is_some_and(|it| has_stale_destination(state, &it.destination));
+        if state.has_old_destination {
+            state.overdue_at = state.attempted;
+        } else if let (Some(schedule), Some(_)) = (schedule, &state.last) {
+            state.destination = Some(schedule.destination.clone());
+        }
+        state.finished_for = None;
 
         if !is_wanted {
             state.failure = None;
@@ -165,14 +185,27 @@ impl VolumeCopyController {
         }
 
         let schedule = self.settings.backups.as_ref()?;
-        group::due(state, RETRY_MAX, self.context.now(), |last| {
-            let regular = (schedule.next_time)(last.unwrap_or(created(volume)))?;
+        let now = self.context.now();
+        // New settings restart the controller, and may have mended the cause of a failure.
+        let has_tried = |time: Timestamp| now.duration_since(time).unsigned_abs() < self.backups.started.elapsed();
+        if (state.has_old_destination || state.failure.is_some())
+            && !state.failure.as_ref().is_some_and(|it| has_tried(it.time))
+        {
+            return Some(Timestamp::MIN);
+        }
+
+        // A time of a clock that was fast must not put off the first backup.
+        let credible = |time| if is_in_future(time, now) { Timestamp::UNIX_EPOCH } else { time };
+        let created = credible(created(volume));
+        group::due(state, RETRY_MAX, now, |last| {
+            let regular = (schedule.next_time)(last.unwrap_or(created))?;
             if state.last.is_some() {
                 return Some(regular);
             }
             let pods = self.pods_of(volume);
-            let ready: Vec<_> = pods.iter().map(|pod| if pod.is_ready() { pod.ready_changed } else { None }).collect();
-            Some(regular.min(backup_times::first_backup(created(volume), &ready)?))
+            let ready: Vec<_> =
+                pods.iter().map(|pod| if pod.is_ready() { pod.ready_changed.map(credible) } else { None }).collect();
+            Some(regular.min(backup_times::first_backup(created, &ready)?))
         })
     }
 
@@ -238,131 +271,9 @@ impl VolumeCopyController {
             return Ok(());
         }
 
-        let outcome = self.back_up(node, &volumes, claims, method).await;
+        let descriptions =
+            volumes.iter().zip(claims).map(|(volume, claim)| self.describe(volume, claim, &volumes)).collect();
+        let outcome = self.back_up(node, &volumes, descriptions, method).await;
         self.record_backups(&volumes, begun, method, outcome).await
-    }
-
-    async fn back_up(
-        &self,
-        node: &str,
-        volumes: &[LocalVolume],
-        claims: Vec<PersistentVolumeClaim>,
-        method: CopyMethod,
-    ) -> Result<JobOutcome, StepError> {
-        let retention = self.settings.backups.as_ref().ok_or_else(|| failed(TURNED_OFF))?.retention;
-        // An attempt can fail after its commit. Quick retries would then push out all older backups.
-        let is_retry = volumes.iter().any(|volume| volume.record.backup.failure.is_some());
-        let policy = BackupPolicy {
-            retention: if is_retry { Retention::All } else { retention },
-            is_requested: volumes.iter().any(|volume| volume.record.wants_lasting_backup()),
-            reads_all: volumes.iter().any(|volume| volume.record.backup.reads_all),
-            ..BackupPolicy::default()
-        };
-        let is_watched = volumes.iter().any(|volume| open_request(volume).is_some());
-        let reports = if is_watched { REPORT_OFTEN } else { REPORT_RARELY };
-
-        let secret = keys::get_or_create(&self.context.client).await.map_err(Error::from)?;
-        let to_save = |(volume, claim): (&LocalVolume, PersistentVolumeClaim)| {
-            let description = describe(volume, claim, volumes, self.neighbours_of(volume));
-            Ok::<_, StepError>(VolumeToSave {
-                location: volume.location(),
-                claim: volume.claim_name(),
-                repository: volume.repository().to_string(),
-                password: keys::password(&secret, &volume.repository()).map_err(failed)?,
-                description: serde_json::to_string(&description).map_err(Error::from)?,
-                born: volume.expected_birth(),
-            })
-        };
-        let purpose = SavePurpose::Backup { retention: 0, policy: Some(policy.into()) };
-        let task =
-            SaveTask { purpose, method, volumes: volumes.iter().zip(claims).map(to_save).collect::<Result<_, _>>()? };
-        self.run_job(NodeJob { volumes, node, task: Task::Save(task), files: FileRoute::Backups, reports }).await
-    }
-
-    fn neighbours_of(&self, volume: &LocalVolume) -> Option<Vec<String>> {
-        let claims = self.claims.list_namespace(&volume.claim.namespace);
-        let is_neighbour =
-            |it: &LocalVolume| it.is_bound() && it.claim.namespace == volume.claim.namespace && it.name != volume.name;
-        let others = claims.iter().filter_map(|claim| self.cached(&claim.volume)).filter(is_neighbour);
-        let names: Vec<String> = others.map(|other| other.name).take(NEIGHBOURS_MAX + 1).collect();
-        (names.len() <= NEIGHBOURS_MAX).then_some(names)
-    }
-
-    async fn record_backups(
-        &self,
-        volumes: &[LocalVolume],
-        begun: Timestamp,
-        method: CopyMethod,
-        outcome: Result<JobOutcome, StepError>,
-    ) -> Result<(), Error> {
-        let outcome = match outcome {
-            Ok(outcome) => Ok(outcome),
-            Err(StepError::Job(error)) => Err(error.to_string()),
-            Err(StepError::Outdated) => return Err(Error::Wait("a volume has changed during its backup")),
-            Err(StepError::Api(error)) => return Err(error),
-        };
-
-        let now = self.context.now();
-        let request = volumes.iter().find_map(open_request);
-        for (index, then) in volumes.iter().enumerate() {
-            let record = |record: &mut VolumeRecord| match &outcome {
-                Ok(outcome) => {
-                    record.backup.succeed(begun, group::complete_copy(outcome, method, volumes, index));
-                    record.backup.reads_all &= !volumes.iter().any(|it| it.record.backup.reads_all);
-                    record.directory_born = outcome.born.get(index).copied().flatten();
-                }
-                Err(message) => record.backup.fail(now, message),
-            };
-            self.finish_backup(then, open_request(then).or(request), record).await?;
-
-            if let Err(message) = &outcome {
-                self.tell(then, Warning, "BackupFailed", message);
-            }
-            for text in outcome.iter().flat_map(|outcome| &outcome.warnings) {
-                let reason = if text.starts_with(PRUNE_FAILED) { "BackupPruneFailed" } else { "BackupDamageFound" };
-                self.tell(then, Warning, reason, text);
-            }
-        }
-        Ok(())
-    }
-
-    /// Another request that came while the backup ran gets a backup of its own.
-    async fn finish_backup(
-        &self,
-        then: &LocalVolume,
-        served: Option<&String>,
-        change: impl Fn(&mut VolumeRecord),
-    ) -> Result<(), Error> {
-        self.update(&then.name, |now| {
-            if is_same_intent(then, now) {
-                change(&mut now.record);
-                now.record.progress = None;
-                now.record.backup.served = served.cloned();
-                self.settle_backup(&mut now.record, true);
-            }
-        })
-        .await
-    }
-}
-
-/// Only the fields that a new volume and a new claim need.
-fn describe(
-    volume: &LocalVolume,
-    claim: PersistentVolumeClaim,
-    all: &[LocalVolume],
-    neighbours: Option<Vec<String>>,
-) -> BackupDescription {
-    let lasting = |ObjectMeta { labels, annotations, .. }| ObjectMeta { labels, annotations, ..ObjectMeta::default() };
-    let mut metadata = lasting(volume.object.metadata.clone());
-    metadata.annotations.get_or_insert_default().remove(volume_binding::COPIES);
-    BackupDescription {
-        neighbours,
-        node: volume.node.clone(),
-        location: volume.location(),
-        volume: PersistentVolume { metadata, spec: volume.object.spec.clone(), status: None },
-        claim: PersistentVolumeClaim { metadata: lasting(claim.metadata), spec: claim.spec, status: None },
-        with: all.iter().filter(|it| it.name != volume.name).map(|it| it.claim.name.to_string()).collect(),
-        version: volume.record.version.clone(),
-        beginning: volume.record.beginning.clone(),
     }
 }

@@ -124,6 +124,10 @@ impl VolumeCopyController {
                 self.reachable(node)?,
                 vec![ServedRepository { location: job.volume.location(), keep: None }],
             ),
+            (JobFiles::Standby(node, location), _) => FileRoute::Node(
+                self.reachable(node)?,
+                vec![ServedRepository { location: location.clone(), keep: None }],
+            ),
             _ => FileRoute::None,
         };
 

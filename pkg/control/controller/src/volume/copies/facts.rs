@@ -1,11 +1,13 @@
 //! Gathers the facts for a plan.
 
 use client::{Cached as _, ObjectKey};
+use volume_api::counter::CopyCounter;
+use volume_api::files::RepositoryName;
 use volume_api::job::Task;
 use volume_api::keys;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationStep, VolumeOperation};
-use volume_plan::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts, observe, operation};
+use volume_plan::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts, observe, operation, upkeep, versions};
 
 use super::VolumeCopyController;
 use super::jobs::{NodeJob, StepError};
@@ -79,6 +81,9 @@ impl VolumeCopyController {
         let mut volumes = Vec::new();
         for plan in operation.status.claims.iter().filter(|plan| !plan.volume.is_empty() && !step.has_ended()) {
             volumes.extend(self.live(&plan.volume).await?);
+            if let Some(copied) = plan.copied_from.as_ref().filter(|copied| copied.volume != plan.volume) {
+                volumes.extend(self.live(&copied.volume).await?);
+            }
         }
         let mut facts = self.facts_of(volumes).await?;
         if step > OperationStep::Copying || operation::is_cancelled(operation) {
@@ -94,7 +99,8 @@ impl VolumeCopyController {
             return Ok(facts);
         }
 
-        self.add_reports(&mut facts, is_planning).await?;
+        let copies_version = operation.status.claims.iter().any(|plan| plan.copied_from.is_some());
+        self.add_reports(&mut facts, is_planning || copies_version).await?;
         let restores = matches!(operation.spec.action, OperationAction::Restore | OperationAction::Recover);
         if step == OperationStep::Planning {
             self.add_choices(&mut facts, operation, restores).await?;
@@ -116,7 +122,18 @@ impl VolumeCopyController {
         restores: bool,
     ) -> Result<(), StepError> {
         let mut claims = claims_of(facts, operation);
-        if restores {
+        if let Some(id) = operation.spec.version() {
+            // A version on a disk returns also while the bucket is out of reach.
+            if claims
+                .first()
+                .is_none_or(|claim| facts.claim(claim).is_none() || versions::find(facts, claim, id).is_none())
+            {
+                let granted = claims.iter().filter_map(|claim| facts.volume_of(claim)?.record.granted.as_ref());
+                let others = granted.filter_map(|granted| Some(RepositoryName::parse(&granted.repository)?.claim));
+                let all: Vec<_> = others.chain(claims.iter().cloned()).collect();
+                self.add_backups(facts, &all).await?;
+            }
+        } else if restores {
             self.add_backups(facts, &claims).await?;
 
             // The backups name further claims of the same instants.
@@ -152,6 +169,20 @@ impl VolumeCopyController {
         Ok(())
     }
 
+    /// Gives the next backup of these volumes its counter.
+    pub(super) async fn count_backup(&self, volumes: &[LocalVolume]) -> Result<CopyCounter, StepError> {
+        let mut facts = self.facts_of(Vec::new()).await?;
+        let uncounted = volumes.iter().filter(|volume| upkeep::needs_recount(&facts.cluster, volume));
+        let claims: Vec<_> = uncounted.map(|volume| volume.claim.clone()).collect();
+        self.add_backups(&mut facts, &claims).await?;
+
+        let counter = upkeep::next_counter(&facts, volumes);
+        for volume in volumes {
+            self.update(&volume.name, |now| upkeep::reserve_counter(&facts, now, counter)).await?;
+        }
+        Ok(counter)
+    }
+
     /// `target` gets the data of `claim`. They differ if a restore creates a new claim.
     pub(super) async fn add_misfits(
         &self,
@@ -163,7 +194,7 @@ impl VolumeCopyController {
         let named = facts.volume(&claim.name);
         let volume = facts.volume_of(claim).or(named).or_else(|| facts.volumes.iter().find(|it| it.claim == *claim));
         let backups = facts.backups.entries.iter().filter(|entry| entry.repository.claim == *claim);
-        let described = backups.max_by_key(|entry| entry.time).map(|entry| &entry.description.volume);
+        let described = backups.max_by_key(|entry| entry.counter()).map(|entry| &entry.description.volume);
         let class = facts.claim(&target).and_then(|claim| claim.spec.as_ref()?.storage_class_name.as_deref());
         let class =
             class.or_else(|| volume.map(|it| &it.object).or(described)?.spec.as_ref()?.storage_class_name.as_deref());

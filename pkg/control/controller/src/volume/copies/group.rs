@@ -41,9 +41,11 @@ pub fn complete_copy(outcome: &JobOutcome, method: CopyMethod, all: &[LocalVolum
     let others = all.iter().enumerate().filter(|(other, _)| *other != index);
     CompleteCopy {
         time: outcome.time,
+        counter: None,
         method,
         pause_millis: outcome.pause_millis,
         bytes: outcome.bytes.get(index).copied().unwrap_or(0),
+        file: outcome.files.get(index).cloned().unwrap_or_default(),
         node: String::new(),
         with: others.map(|(_, volume)| volume.name.clone()).collect(),
     }

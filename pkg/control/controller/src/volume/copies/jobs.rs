@@ -44,7 +44,13 @@ pub fn failed(message: impl ToString) -> StepError {
 /// Whether a job that was started for `then` still fits `now`.
 pub fn is_same_intent(then: &LocalVolume, now: &LocalVolume) -> bool {
     let intent = |volume: &LocalVolume| {
-        (volume.object.metadata.uid.clone(), volume.epoch(), volume.is_ending(), volume.operation_key())
+        (
+            volume.object.metadata.uid.clone(),
+            volume.epoch(),
+            volume.is_ending(),
+            volume.awaits_last_backup() && volume.operation().is_none(),
+            volume.operation_key(),
+        )
     };
     intent(then) == intent(now)
 }

@@ -5,13 +5,17 @@
 //! no worker. Start reading at [`operations`] and [`upkeep`].
 
 mod backup;
+mod backup_job;
 mod backup_times;
 mod effects;
 mod facts;
 mod group;
+mod hand_written;
 mod jobs;
+mod last_backup;
 mod metrics;
 mod operations;
+mod passwords;
 mod standby;
 mod surveys;
 mod turns;
@@ -28,7 +32,7 @@ use failover::suspicion::is_lost;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use volume_api::catalogue::BackupReader;
 use volume_api::inventory;
 use volume_api::job::JobTransport;
@@ -65,6 +69,8 @@ pub struct BackupSchedule {
     /// Returns the next time after the given one. Without one, backups run only on request.
     pub next_time: Arc<dyn Fn(Timestamp) -> Option<Timestamp> + Send + Sync>,
     pub retention: Retention,
+    /// Changes with the bucket and the recovery keys.
+    pub destination: String,
 }
 
 struct CopyQueues {
@@ -91,6 +97,8 @@ struct VolumeCopyController {
     changes: watch::Sender<()>,
     queues: CopyQueues,
     backups: backup::BackupQueue,
+    /// A backup has succeeded.
+    backed_up: Arc<Notify>,
     surveys: surveys::NodeSurveys,
     turns: turns::StandbyTurns,
     /// The node of each long copy that runs.
@@ -120,13 +128,19 @@ pub async fn run(context: ControllerContext, settings: VolumeCopySettings) -> Re
         std::future::pending().await
     };
 
+    let backed_up = Arc::new(Notify::new());
     tokio::select! {
-        outcome = run_workers(context.clone(), settings) => outcome,
+        outcome = run_workers(context.clone(), settings.clone(), backed_up.clone()) => outcome,
+        never = passwords::keep_current(&context.client, &*settings.transport, &backed_up) => match never {},
         never = defining => never,
     }
 }
 
-async fn run_workers(context: ControllerContext, settings: VolumeCopySettings) -> Result<(), Error> {
+async fn run_workers(
+    context: ControllerContext,
+    settings: VolumeCopySettings,
+    backed_up: Arc<Notify>,
+) -> Result<(), Error> {
     let informers = &context.informers;
     let operations = informers.get::<VolumeOperation>(WatchScope::all());
     if settings.backups.is_some() {
@@ -160,6 +174,7 @@ async fn run_workers(context: ControllerContext, settings: VolumeCopySettings) -
         pods: pods.store(),
         operations: operations.store(),
         backups: backup::BackupQueue::default(),
+        backed_up,
         surveys: surveys::NodeSurveys::new(),
         turns: turns::StandbyTurns::default(),
         long_copies: Mutex::default(),
@@ -180,7 +195,12 @@ async fn until_needed(context: &ControllerContext, operations: &Informer<VolumeO
     let mut volumes = context.informers.get::<Volume>(WatchScope::all()).subscribe();
     let mut operations = operations.subscribe();
     let first_volume = async {
-        while volumes.next().await.is_some_and(|change| change.new.is_none_or(|it| it.provisioner != LOCAL_PATH)) {}
+        while volumes
+            .next()
+            .await
+            .is_some_and(|change| change.new.is_none_or(|it| it.provisioner != LOCAL_PATH && !it.has_data_node))
+        {
+        }
     };
     tokio::select! {
         () = first_volume => {}
@@ -202,6 +222,7 @@ impl VolumeCopyController {
     fn on_volume(&self, change: &ObjectChange<PersistentVolume>) {
         self.changes.send_replace(());
         self.queues.upkeep.add(change.key.name.clone());
+        self.backups.add(&change.key.name);
         if change.new.is_none() {
             self.turns.forget(&change.key.name);
         }
@@ -222,7 +243,7 @@ impl VolumeCopyController {
         }
 
         // One volume decides about the promotion or the move of all that share a pod.
-        if volume.standby_settings().is_some() || volume.record.operation.is_some() {
+        if volume.standby_settings().is_some() || volume.record.follows_pod || volume.record.operation.is_some() {
             for name in self.partners_of(volume) {
                 self.queues.upkeep.add(name.into());
             }
@@ -240,11 +261,12 @@ impl VolumeCopyController {
             self.queues.surveys.add(change.key.name.clone());
         }
 
-        // A node's loss, its return, the end of its permits and a drain.
+        // A node's loss, its return, the end of its permits, a drain, and a change of the pods that it suits.
         let state = |node: &Arc<Node>| {
             (
                 is_lost(node).then(|| PermitRecord::of(&node.metadata)),
-                node.spec.as_ref().and_then(|it| it.unschedulable),
+                node.spec.as_ref().map(|it| (it.unschedulable, it.taints.clone())),
+                node.metadata.labels.clone(),
             )
         };
         if change.old.as_ref().map(state) != change.new.as_ref().map(state) {
@@ -267,7 +289,15 @@ impl VolumeCopyController {
         self.changes.send_replace(());
 
         let state = |pod: &Arc<SlimPod>| {
-            (pod.uid.clone(), pod.node_name.clone(), pod.phase.clone(), pod.is_deleting(), pod.is_ready())
+            let is_unschedulable = pod.conditions.iter().any(|it| it.reason == "Unschedulable");
+            (
+                pod.uid.clone(),
+                pod.node_name.clone(),
+                pod.phase.clone(),
+                pod.is_deleting(),
+                pod.is_ready(),
+                is_unschedulable,
+            )
         };
         if change.old.as_ref().map(state) != change.new.as_ref().map(state) {
             for claim in &pod.claims {
@@ -290,6 +320,9 @@ impl VolumeCopyController {
         }
         for plan in &ended.status.claims {
             self.queues.upkeep.add(plan.volume.as_str().into());
+            if let Some(source) = plan.copied_from.as_ref().and_then(|copied| self.cached(&copied.volume)) {
+                self.enqueue(&source);
+            }
         }
     }
 

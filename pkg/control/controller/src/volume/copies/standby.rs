@@ -6,9 +6,12 @@ use client::Cached as _;
 use client::EventType::Warning;
 use jiff::{SignedDuration, Timestamp};
 use volume_api::copy_rules::CopyObstacle;
+use volume_api::counter::CopyCounter;
 use volume_api::job::{CopyMethod, FileRoute, JobOutcome, SavePurpose, SaveTask, ServedRepository, Task, UnpackTask};
 use volume_api::record::CompleteCopy;
+use volume_api::stamp::DataStamp;
 use volume_api::volume::LocalVolume;
+use volume_api::volume_operation::{ClaimPlan, DataSource};
 use volume_plan::{ClusterFacts, upkeep};
 
 use super::jobs::{NodeJob, StepError, failed, is_same_intent};
@@ -26,9 +29,28 @@ fn interval_of(volume: &LocalVolume) -> Option<Duration> {
     Some(volume.standby_settings()?.map_or(INTERVAL_FALLBACK, |settings| settings.interval))
 }
 
+struct SentCopy {
+    node: String,
+    counter: Option<CopyCounter>,
+    outcome: JobOutcome,
+}
+
 impl VolumeCopyController {
+    /// The next copy would end the job of an operation that restores this one as a new claim.
+    fn is_standby_read(&self, volume: &LocalVolume) -> bool {
+        let reads = |plan: &ClaimPlan| {
+            matches!(plan.source, DataSource::Standby { .. })
+                && plan.copied_from.as_ref().is_some_and(|it| it.volume == volume.name)
+        };
+        let operations = self.operations.list_namespace(&volume.claim.namespace);
+        operations.iter().any(|it| !it.status.step.has_ended() && it.status.claims.iter().any(reads))
+    }
+
     fn may_be_sent(&self, volume: &LocalVolume) -> bool {
-        volume.is_bound() && volume.record.fault.is_none() && CopyObstacle::of(volume, &self.settings.cluster).is_none()
+        volume.is_bound()
+            && volume.record.fault.is_none()
+            && CopyObstacle::of(volume, &self.settings.cluster).is_none()
+            && !self.is_standby_read(volume)
     }
 
     /// The time until the next copy by the volume's record; negative if that is overdue.
@@ -91,12 +113,11 @@ impl VolumeCopyController {
         self.record_standby(&volumes, begun, outcome).await
     }
 
-    /// `outcome` has the node of the copy, or the reason for a failure.
     async fn record_standby(
         &self,
         volumes: &[LocalVolume],
         begun: Timestamp,
-        outcome: Result<(String, JobOutcome), String>,
+        outcome: Result<SentCopy, String>,
     ) -> Result<(), Error> {
         let now = self.context.now();
         for (index, then) in volumes.iter().enumerate() {
@@ -107,9 +128,9 @@ impl VolumeCopyController {
             let record = |volume: &mut LocalVolume| match &outcome {
                 // A copy of an earlier epoch must not be promoted.
                 _ if !is_same_intent(then, volume) => {}
-                Ok((target, outcome)) => {
+                Ok(SentCopy { node, counter, outcome }) => {
                     let copy = group::complete_copy(outcome, CopyMethod::Frozen, volumes, index);
-                    volume.record.standby.succeed(begun, CompleteCopy { node: target.clone(), ..copy });
+                    volume.record.note_standby(begun, CompleteCopy { node: node.clone(), counter: *counter, ..copy });
                     volume.record.directory_born = outcome.born.get(index).copied().flatten();
                 }
                 Err(message) => volume.record.standby.fail(now, message),
@@ -119,14 +140,14 @@ impl VolumeCopyController {
         Ok(())
     }
 
-    /// Returns the node that has the copy now.
-    async fn send_standby(&self, node: &str, volumes: &[LocalVolume]) -> Result<(String, JobOutcome), StepError> {
+    async fn send_standby(&self, node: &str, volumes: &[LocalVolume]) -> Result<SentCopy, StepError> {
         volumes.iter().filter_map(LocalVolume::standby_settings).try_for_each(|it| it.map(drop).map_err(failed))?;
         self.reachable(node)?;
         let mut facts = self.facts_of(volumes.to_vec()).await?;
         self.add_reports(&mut facts, false).await?;
         // The record of a volume on a node of version 0.3.0 loses its version, so no later copy would renew a stamp.
         let has_stamps = !facts.is_unsupported(node);
+        let counter = Some(upkeep::next_counter(&facts, volumes));
         let target = self.standby_node(facts, volumes).await?;
         for volume in volumes {
             let choose = |volume: &mut LocalVolume| {
@@ -151,12 +172,12 @@ impl VolumeCopyController {
             let unpack = UnpackTask {
                 location: volume.location(),
                 time: outcome.time,
-                stamp: version.map(|version| volume.stamp(version)),
+                stamp: version.map(|version| DataStamp { counter, ..volume.stamp(version) }),
                 ..UnpackTask::default()
             };
             self.run_job(NodeJob { volumes, ..NodeJob::plain(volume, &target, Task::Unpack(unpack)) }).await?;
         }
-        Ok((target, outcome))
+        Ok(SentCopy { node: target, counter, outcome })
     }
 
     /// Fails unless the disks confirm that the volumes have their newest data.

@@ -69,6 +69,10 @@ impl VolumeCopyController {
         let own = self.operations.list_namespace(&upkeep::address(volume).namespace);
         let is_relevant = |name: &str| name.ends_with(&volume.name) || volume.record.operation.is_some();
         facts.operations.extend(own.iter().filter(|it| is_relevant(it.name())).map(|it| (**it).clone()));
+
+        if upkeep::awaits_scheduler(&facts, volume) {
+            self.add_misfits(&mut facts, &volume.claim, volume.claim.clone()).await?;
+        }
         Ok(facts)
     }
 
@@ -99,6 +103,10 @@ impl VolumeCopyController {
         let Some(volume) = self.live(name).await?.filter(|it| it.record.beginning == Beginning::Unchecked) else {
             return Ok(None);
         };
+        if self.awaits_backup_of_predecessor(&volume) {
+            return Err(Error::Wait("an earlier claim of this name is getting its only backup"));
+        }
+
         let mut facts = ClusterFacts::default();
         if self.settings.backups.is_some() {
             match self.add_backups(&mut facts, std::slice::from_ref(&volume.claim)).await {

@@ -49,6 +49,10 @@ impl LocalPathProvisioner {
             hold(&api, live, holds).await?;
             return Ok(None);
         }
+        // Its end changes the volume. Controllers in a process of their own make no backups.
+        if self.cluster.is_some() && LocalVolume::of(live.clone()).is_ok_and(|volume| volume.awaits_last_backup()) {
+            return Ok(None);
+        }
         if self.is_claimed(&known).await? {
             return Err(Error::Wait("the claim still exists"));
         }

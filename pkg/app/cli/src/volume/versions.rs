@@ -1,0 +1,211 @@
+//! Lists the versions of claims, and restores one of them.
+
+use anyhow::{bail, ensure};
+use apimachinery::time::format;
+use client::{Client, ObjectKey};
+use config::volumes::BackupPlaceOptions;
+use indicatif::HumanBytes;
+use jiff::Timestamp;
+use serde::Serialize;
+use sorting::Sort as _;
+use volume_api::catalogue::{BackupListing, BackupOrigin};
+use volume_api::counter::is_in_future;
+use volume_api::data_report::restore_command;
+use volume_api::volume_operation::{OperationSpec, VolumeOperation};
+use volume_plan::versions::{self, ClaimVersion, VersionData, VersionKind};
+use volume_plan::{ClusterFacts, Refusal, observe, survey};
+
+use super::backups::BackupCatalogue;
+use super::cluster::explain;
+use super::operations;
+use super::progress::Tally;
+use crate::output::{print_table, printable};
+
+#[derive(Clone, Serialize)]
+pub struct VersionRow {
+    namespace: String,
+    claim: String,
+    id: String,
+    kind: &'static str,
+    time: Option<Timestamp>,
+    /// A backup has a size, and all other versions have a node.
+    bytes: Option<u64>,
+    node: Option<String>,
+    volume: String,
+    notes: Vec<&'static str>,
+}
+
+impl VersionRow {
+    fn of(facts: &ClusterFacts, claim: &ObjectKey, version: &ClaimVersion<'_>) -> Self {
+        let (backup, held) = match version.data {
+            VersionData::Backup(entry) => (Some(entry), None),
+            VersionData::Disk(held) => (None, Some(held)),
+        };
+        let volume = facts.volume_of(claim);
+        let mut old_directories = volume.iter().flat_map(|volume| &volume.record.old_directories);
+        let notes = [
+            (backup.is_some_and(|entry| entry.is_damaged), "damaged"),
+            (backup.is_some_and(|entry| entry.origin == BackupOrigin::Foreign), "from another cluster"),
+            (held.is_some_and(|held| held.is_empty), "empty"),
+            (facts.claim(claim).is_none(), "the claim is deleted"),
+            (volume.is_some_and(|volume| volume.name != version.volume), "from another volume"),
+            (version.time.is_some_and(|time| is_in_future(time, facts.now)), "a clock was wrong"),
+            (
+                old_directories.any(|old| old.was_passed_over && version.set_aside_as() == Some(&old.id)),
+                "may have writes that the claim lacks",
+            ),
+        ];
+
+        Self {
+            namespace: claim.namespace.to_string(),
+            claim: claim.name.to_string(),
+            id: version.id.clone(),
+            kind: version.kind.as_str(),
+            time: version.time,
+            bytes: backup.map(|entry| entry.bytes),
+            node: held.map(|_| version.node.to_owned()),
+            volume: version.volume.to_owned(),
+            notes: notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect(),
+        }
+    }
+
+    fn cells(self) -> [String; 8] {
+        let size = self.bytes.map(|bytes| HumanBytes(bytes).to_string());
+        let [time, size, node] =
+            [self.time.map(format), size, self.node].map(|it| it.unwrap_or_else(|| "-".to_owned()));
+        [self.namespace, self.claim, self.id, self.kind.to_owned(), time, size, node, self.notes.join(", ")]
+    }
+}
+
+async fn read_backups(
+    client: &Client,
+    place: &BackupPlaceOptions,
+    is_wanted: &dyn Fn(&ObjectKey) -> bool,
+) -> anyhow::Result<BackupListing> {
+    let catalogue = BackupCatalogue::connect(client, place).await?;
+    if let Some(elsewhere) = &catalogue.elsewhere {
+        bail!("{elsewhere}");
+    }
+    let claims: Vec<_> = catalogue.repositories.iter().map(|name| name.claim.clone()).filter(is_wanted).collect();
+    catalogue.listing(&claims).await
+}
+
+pub struct VersionList {
+    pub rows: Vec<VersionRow>,
+    claims: Vec<ObjectKey>,
+    /// An error if the rows are not all versions.
+    pub outcome: anyhow::Result<()>,
+}
+
+impl VersionList {
+    pub async fn read(
+        client: &Client,
+        place: &BackupPlaceOptions,
+        namespace: Option<&str>,
+        claim: Option<&str>,
+    ) -> anyhow::Result<Self> {
+        let name = claim.map(|name| name.strip_prefix("pvc/").unwrap_or(name));
+        let is_wanted = |key: &ObjectKey| {
+            !key.name.is_empty()
+                && namespace.is_none_or(|it| key.namespace == it)
+                && name.is_none_or(|it| key.name == it)
+        };
+        let mut facts = observe::read(client, namespace).await.map_err(explain)?;
+        let read = read_backups(client, place, &is_wanted).await.map(|listing| facts.backups = listing);
+        warn_of_gaps(&facts);
+
+        let mut claims: Vec<_> = facts.backups.entries.iter().map(|entry| entry.repository.claim.clone()).collect();
+        claims.extend(facts.all_held().map(|(_, held)| survey::claim_of(&facts, held)).filter(is_wanted));
+        claims.sort_stable();
+        claims.dedup();
+
+        let mut rows = Vec::new();
+        for claim in &claims {
+            rows.extend(versions::list(&facts, claim).iter().map(|version| VersionRow::of(&facts, claim, version)));
+        }
+        let outcome = read.and_then(|()| check_complete(&facts, name.filter(|_| claims.is_empty())));
+        Ok(Self { rows, claims, outcome })
+    }
+
+    pub fn print(&self) {
+        if self.rows.is_empty() {
+            if self.outcome.is_ok() {
+                eprintln!("No claim has a backup or local data.");
+            }
+            return;
+        }
+
+        let head = ["NAMESPACE", "CLAIM", "VERSION", "KIND", "TIME", "SIZE", "NODE", "NOTE"];
+        print_table(head, self.rows.iter().cloned().map(VersionRow::cells));
+        let example = if let [only] = &self.claims[..] { only.clone() } else { ObjectKey::new("NAMESPACE", "CLAIM") };
+        eprintln!("The oldest comes first. To restore one: {}", printable(&restore_command(&example, "VERSION")));
+    }
+}
+
+fn check_complete(facts: &ClusterFacts, unknown_claim: Option<&str>) -> anyhow::Result<()> {
+    let unreadable = facts.backups.unreadable.len();
+    ensure!(unreadable == 0, "the backups of {unreadable} volumes cannot be read");
+    if let Some(name) = unknown_claim {
+        bail!("no claim {name:?} has a backup or local data; see `coracle backup ls`");
+    }
+    Ok(())
+}
+
+fn warn_of_gaps(facts: &ClusterFacts) {
+    for node in facts.nodes.keys().filter(|node| !facts.has_reported(node)) {
+        eprintln!("warning: node {node} has not reported its data, so its versions are not listed");
+    }
+    for warning in &facts.backups.warnings {
+        eprintln!("warning: {}", printable(warning));
+    }
+    for (name, why) in &facts.backups.unreadable {
+        eprintln!("warning: claim {}: {}", name.claim, printable(why));
+    }
+}
+
+/// Fails for an unknown version, so that a typing error creates no namespace. Returns a text for each claim that is left out.
+pub async fn check(
+    client: &Client,
+    place: &BackupPlaceOptions,
+    namespace: &str,
+    spec: &OperationSpec,
+) -> anyhow::Result<Vec<String>> {
+    let ([name], Some(id)) = (&spec.claims[..], spec.version()) else { bail!("--version takes one claim") };
+    let claim = ObjectKey::new(namespace, name);
+    let mut facts = observe::read(client, Some(namespace)).await.map_err(explain)?;
+    if facts.volume_of(&claim).is_some_and(|volume| volume.record.granted.is_some()) {
+        return Ok(Vec::new());
+    }
+
+    let group = volume_plan::with_partners(&facts, namespace, &OperationSpec { alone: false, ..spec.clone() }).concat();
+    let group: Vec<_> = group.iter().map(|name| ObjectKey::new(namespace, name)).collect();
+    if versions::find(&facts, &claim, id).is_none() {
+        facts.backups = read_backups(client, place, &|key| group.contains(key)).await?;
+    }
+    let Some(version) = versions::find(&facts, &claim, id) else {
+        warn_of_gaps(&facts);
+        bail!(Refusal::NoVersion(claim, id.to_owned()));
+    };
+
+    let warning = |other: &ObjectKey| {
+        let remedy = versions::counterpart(&facts, other, &version)
+            .map(|own| format!("; `{}` takes it to the same instant", restore_command(other, &own.id)));
+        format!("{other} shares a pod with {name}, and stays as it is{}", remedy.unwrap_or_default())
+    };
+    let mixes_instants = spec.alone && version.kind != VersionKind::Current;
+    Ok(group.iter().filter(|other| mixes_instants && **other != claim).map(warning).collect())
+}
+
+pub async fn submit(client: &Client, namespace: &str, spec: OperationSpec) -> anyhow::Result<()> {
+    let mut tally = Tally::default();
+    // A claim that has the version already is no failure.
+    tally.accepts_data = spec.replace;
+    let ended = operations::run(client, vec![VolumeOperation::new(namespace, spec)], &mut |_| ()).await?;
+    for operation in &ended {
+        // A leader of 0.4.0 takes the version for the name of a volume.
+        let is_unknown = operation.spec.from_volume.as_ref().is_some_and(|it| operation.status.message.contains(it));
+        ensure!(!is_unknown, super::legacy::TOO_OLD);
+        tally.add_operation(operation);
+    }
+    tally.finish()
+}

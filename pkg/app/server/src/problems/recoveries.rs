@@ -1,0 +1,13 @@
+//! A `coracle recover` that has restored this server's store, and has not ended. Only its file can tell: the command may
+//! have been interrupted before the server started.
+
+use std::path::Path;
+
+use admin_api::problem::Problem;
+use backup_coverage::unfinished::{JOURNAL, command_in_journal};
+
+pub fn unfinished(server: &str, data_dir: &Path, cluster: Option<u64>) -> Option<Problem> {
+    let file = data_dir.join(JOURNAL);
+    let command = command_in_journal(&std::fs::read(&file).ok()?, cluster?)?;
+    Some(health::unfinished_recovery("", &command, &format!("`rm {}` on {server}", file.display())))
+}

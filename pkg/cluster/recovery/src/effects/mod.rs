@@ -1,0 +1,6 @@
+//! Carries plans out. Each effect can be repeated.
+
+pub mod data;
+pub mod journal;
+pub mod machines;
+pub(crate) mod objects;

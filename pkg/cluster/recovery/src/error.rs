@@ -1,0 +1,108 @@
+//! Why a recovery does not begin, or does not finish.
+
+use std::io;
+use std::path::PathBuf;
+
+use client::ObjectKey;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    #[error("{}", explain(.0))]
+    Api(Box<kube::Error>),
+    #[error(transparent)]
+    Objects(#[from] import::ImportError),
+    #[error(transparent)]
+    Bucket(#[from] offsite::Error),
+    #[error(transparent)]
+    Store(#[from] backup::Error),
+    #[error(transparent)]
+    Backups(#[from] volume_api::files::FileError),
+    #[error(transparent)]
+    Volume(#[from] volume_api::volume::VolumeError),
+    #[error(transparent)]
+    Keys(#[from] pki::Error),
+    #[error(transparent)]
+    Succession(#[from] succession::Error),
+    #[error(transparent)]
+    Write(#[from] component_base::durable::WriteError),
+    #[error("an object cannot be read: {0}")]
+    Malformed(#[from] serde_json::Error),
+    #[error("{}: {cause}", .path.display())]
+    File { path: PathBuf, cause: io::Error },
+    #[error("{0} cannot be decrypted; if the servers had --secrets-encryption-key-file, give it here too")]
+    Undecryptable(String),
+
+    #[error("no snapshot has the namespace {name}; this command reads {} and the bucket, but no directory of another machine", .directory.display())]
+    UnknownNamespace { name: String, directory: PathBuf },
+    #[error(
+        "no snapshot has the namespace {0}; give --to TIME for the log archive, or leave out --namespace to recover only the data of claims"
+    )]
+    YoungNamespace(String),
+    #[error(
+        "no backup has {name} in the namespace {namespace}; `coracle recover --dry-run` lists the recent deletions"
+    )]
+    UnknownApplication { namespace: String, name: String },
+    #[error("{name} has no change with the ID {id:?}; `coracle recover --dry-run` lists the recent ones")]
+    UnknownChange { name: String, id: String },
+    #[error("{state} has no {wanted}")]
+    NotInState { state: String, wanted: String },
+    #[error("the state with which this recovery began is out of reach; --to TIME begins again with another one")]
+    StateGone,
+    #[error("the {0} is being deleted; wait until it is gone")]
+    Deleting(String),
+    #[error(
+        "the claim {claim} is being deleted, and waits for the pods of {user}; delete those pods, and repeat this command"
+    )]
+    ClaimInUse { claim: ObjectKey, user: String },
+    #[error("the {0} exists; choose another namespace")]
+    Occupied(String),
+    #[error("a record of Helm for {0} cannot be read")]
+    HelmRecord(String),
+
+    #[error("some claims cannot get their data")]
+    Refused,
+    #[error("the plan has changed: {}", .0.join("; "))]
+    PlanChanged(Vec<String>),
+    #[error("{}", .0.join("; "))]
+    OtherData(Vec<String>),
+    #[error("some objects have not returned:\n{}", .0.join("\n"))]
+    Incomplete(Vec<String>),
+    #[error("interrupted")]
+    Interrupted,
+
+    #[error("`coracle recover {goal}` has not finished; repeat it, or remove {} to give it up", .journal.display())]
+    OtherUnfinished { goal: String, journal: PathBuf },
+    #[error("`{0}` has not finished; repeat it, or choose another goal with --to TIME")]
+    OtherUndo(String),
+    #[error("--kubeconfig names another server")]
+    OtherServer,
+    #[error("the state has no token")]
+    NoToken,
+    #[error("node {0} does not become ready")]
+    NodeNotReady(String),
+    #[error(
+        "node {0} runs and may have newer data, but has not joined the restored cluster; give it this machine as --server, or switch it off"
+    )]
+    NodeAstray(String),
+}
+
+impl RecoveryError {
+    /// Whether more of the cluster's history could help.
+    pub fn lacks_history(&self) -> bool {
+        use RecoveryError::{StateGone, UnknownApplication, UnknownChange, UnknownNamespace};
+        matches!(self, UnknownNamespace { .. } | UnknownApplication { .. } | UnknownChange { .. } | StateGone)
+    }
+}
+
+impl From<kube::Error> for RecoveryError {
+    fn from(error: kube::Error) -> Self {
+        Self::Api(Box::new(error))
+    }
+}
+
+fn explain(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        other => format!("the server does not answer; is it running? ({})", client::raw::root_cause(other)),
+    }
+}

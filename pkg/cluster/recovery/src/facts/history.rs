@@ -1,0 +1,146 @@
+//! Reads the recent changes from this machine's snapshots, from the bucket if the key is there, and from the cluster.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use backup::archive::segment::KeyChange;
+use backup::{Archive, restore};
+use jiff::Timestamp;
+use offsite::Bucket;
+use offsite::history::{HistoryBudget, HistoryReader};
+use offsite::lines::LineId;
+use sorting::Sort as _;
+
+use super::objects::{self, StateReader};
+use super::states::{self, LocalSnapshot};
+use crate::context::{Patience, RecoveryContext, RunningCluster};
+use crate::error::RecoveryError;
+use crate::plan::changes::{ChangeHistory, ChangeScope, StatePoint};
+use crate::plan::objects::ObjectName;
+
+/// By default, the log has 2,880 segments between two snapshots.
+pub const RECENT: HistoryBudget = HistoryBudget { snapshots: 12, segments: 3000 };
+/// For an application that is not among the recent changes: the whole default retention.
+pub const THOROUGH: HistoryBudget = HistoryBudget { snapshots: 60, segments: 20_000 };
+/// A little more than the default time between two uploads of the log.
+const UPLOAD_LIMIT: Duration = Duration::from_secs(20);
+/// The log archive counts as off or broken after so many seconds without a write.
+const SILENCE_MAX: i64 = 60;
+
+/// The last state of the history is the present one.
+pub async fn read(
+    context: &RecoveryContext,
+    running: &RunningCluster,
+    scope: ChangeScope,
+    budget: HistoryBudget,
+) -> Result<ChangeHistory, RecoveryError> {
+    let end = objects::live_revision(&running.api).await?;
+    let namespace = match &scope {
+        ChangeScope::Cluster => None,
+        ChangeScope::Namespace(namespace) | ChangeScope::Application(ObjectName { namespace, .. }) => {
+            Some(namespace.clone())
+        }
+    };
+    let mut local = if context.line.is_none() { states::local_snapshots(context)? } else { Vec::new() };
+    local.retain(|snapshot| snapshot.header.revision <= end);
+    local.truncate(budget.snapshots);
+    // A wrong clock must not hide the snapshots after it.
+    local.sort_stable_by_key(|snapshot| Reverse(snapshot.header.revision));
+    let history = ChangeHistory::new(scope);
+    let mut feed = HistoryFeed { context, namespace: namespace.as_deref(), history, local, last: None };
+
+    if let (Some(bucket), Some(key)) = (&context.bucket, &context.key) {
+        wait_for_log(context, bucket, running.id, end).await?;
+        let survey = bucket.survey_with(Some(key)).await?;
+        let line = context.line.unwrap_or(LineId(running.id));
+        let mut outcome = Ok(());
+        let mut visit = |archive: &Archive, changes: Option<&[KeyChange]>| {
+            if outcome.is_ok() && (archive.header.revision <= end || context.line.is_some()) {
+                outcome = feed.add_local(archive.header.revision).and_then(|()| feed.add(archive, changes));
+            }
+        };
+        for damage in (HistoryReader { bucket, key, survey: &survey, line, budget }).read(&mut visit).await? {
+            context.observer.warn(&damage.to_string());
+        }
+        outcome?;
+    }
+
+    feed.add_local(u64::MAX)?;
+    let mut live = objects::live(context, &running.api).await?;
+    objects::match_versions(&running.api, feed.history.objects(), &mut live).await?;
+    feed.history.add_state(StatePoint { revision: end, time: Timestamp::now() }, &live);
+    Ok(feed.history)
+}
+
+/// The mistake may be seconds old.
+async fn wait_for_log(
+    context: &RecoveryContext,
+    bucket: &Bucket,
+    cluster: u64,
+    revision: u64,
+) -> Result<(), RecoveryError> {
+    let is_behind = async || {
+        let survey = bucket.survey().await?;
+        let line = survey.lines.all().iter().find(|line| line.id.0 == cluster && line.revision < revision);
+        let is_written =
+            line.is_some_and(|line| Timestamp::now().duration_since(line.last_write()).as_secs() < SILENCE_MAX);
+        Ok::<_, RecoveryError>(is_written && survey.has_log(cluster))
+    };
+
+    context.observer.report("Reading the recent changes from the bucket.");
+    let patience = Patience::of(UPLOAD_LIMIT);
+    while is_behind().await? && patience.lasts().await {}
+    Ok(())
+}
+
+/// Merges the local snapshots with the bucket's states, in the order of their revisions.
+struct HistoryFeed<'a> {
+    context: &'a RecoveryContext,
+    namespace: Option<&'a str>,
+    history: ChangeHistory,
+    /// Those that are still to come, the newest first.
+    local: Vec<LocalSnapshot>,
+    last: Option<(Archive, StateReader<'a>)>,
+}
+
+impl HistoryFeed<'_> {
+    fn add_local(&mut self, before: u64) -> Result<(), RecoveryError> {
+        while let Some(snapshot) = self.local.pop_if(|snapshot| snapshot.header.revision < before) {
+            if snapshot.header.revision > self.history.reached.revision {
+                match restore::open(&snapshot.path) {
+                    Ok(archive) => self.add(&archive, None)?,
+                    Err(error) => self.context.observer.warn(&error.to_string()),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, archive: &Archive, changes: Option<&[KeyChange]>) -> Result<(), RecoveryError> {
+        let point = states::point_of(archive);
+        if point.revision <= self.history.reached.revision {
+            return Ok(());
+        }
+
+        let with_same_keys = self.last.as_mut().filter(|(last, _)| last.files == archive.files);
+        let (Some(changes), Some((last, reader))) = (changes, with_same_keys) else {
+            let reader = StateReader::new(self.context, archive, self.namespace)?;
+            self.history.add_state(point, &reader.all(archive)?);
+            self.last = Some((archive.clone(), reader));
+            return Ok(());
+        };
+
+        let mut updates = Vec::new();
+        for change in changes {
+            updates.extend(match change {
+                KeyChange::Put(record) => {
+                    reader.one(archive, record.key())?.map(|it| (ObjectName::of(&it.object), Some(it)))
+                }
+                KeyChange::Delete(key) => reader.one(last, key)?.map(|it| (ObjectName::of(&it.object), None)),
+            });
+        }
+        last.state = archive.state.clone();
+        self.history.add_updates(point, updates);
+        Ok(())
+    }
+}

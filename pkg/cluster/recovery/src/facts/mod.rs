@@ -1,0 +1,6 @@
+//! Reads the facts for a plan. That changes nothing.
+
+pub mod history;
+pub mod objects;
+pub mod states;
+pub mod volumes;

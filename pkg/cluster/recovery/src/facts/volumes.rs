@@ -1,0 +1,239 @@
+//! The volumes, disks and backups behind a plan for data, from a running cluster or from a state that is not restored yet.
+
+use std::time::Duration;
+
+use admin_api::paths::CONFIG_PATH;
+use backup::Archive;
+use client::{Api, Cached as _, Client, ObjectKey, raw};
+use futures::future::LocalBoxFuture;
+use jiff::Timestamp;
+use join::protocol::ClusterInfoResponse;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use kube::api::ListParams;
+use volume_api::catalogue::BackupListing;
+use volume_api::files::RepositoryName;
+use volume_api::keys;
+use volume_api::lines::ClusterLine;
+use volume_api::volume::{LocalVolume, OPERATION};
+use volume_api::volume_operation::{OperationAction, VolumeOperation};
+use volume_plan::{ClusterFacts, NodeFacts, NodeReport, observe};
+use volume_relay::BackupShelf;
+
+use super::states::objects;
+use crate::context::{Patience, RecoveryContext, RunningCluster};
+use crate::error::RecoveryError;
+use crate::plan::data::{DataPlan, DataRequest, WantedClaim, local_claims};
+
+/// The time for the controller to start, and to compare the volumes with the disks.
+const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const LAST_BACKUP_LIMIT: Duration = Duration::from_secs(3600);
+
+/// The least that the claims of a state get: on one `node`, whose disk is blank. Also returns their backups.
+pub async fn plan_state(
+    context: &RecoveryContext,
+    archive: &Archive,
+    node: &str,
+    moment: Option<Timestamp>,
+) -> Result<(DataPlan, BackupListing), RecoveryError> {
+    let secret_keys = &context.secret_keys(archive)?;
+    let mut facts = ClusterFacts { now: Timestamp::now(), ..ClusterFacts::default() };
+    facts.nodes.insert(node.to_owned(), NodeFacts { report: NodeReport::Held(Vec::new()), ..NodeFacts::default() });
+    facts.claims = objects(archive, secret_keys, "persistentvolumeclaims")?;
+    facts.users = observe::users(&facts.claims, &objects::<Pod>(archive, secret_keys, "pods")?, &[], &[]);
+    for mut volume in objects(archive, secret_keys, "persistentvolumes")?.into_iter().flat_map(LocalVolume::of) {
+        // The restored cluster ends the operations of the old one.
+        volume.object.metadata.annotations.get_or_insert_default().remove(OPERATION);
+        volume.record.put_back = None;
+        facts.volumes.push(volume);
+    }
+
+    let secrets: Vec<Secret> = objects(archive, secret_keys, "secrets")?;
+    let secret = secrets.into_iter().find(|it| (it.namespace(), it.name()) == (keys::NAMESPACE, keys::SECRET));
+    let lineage = ClusterLine::restored_from(archive.header.cluster, &archive.header.earlier);
+    let known = facts.claims.iter().map(ObjectKey::of).chain(facts.volumes.iter().map(|volume| volume.claim.clone()));
+    facts.backups = list(context, lineage, secret, &Vec::from_iter(known)).await?;
+
+    let mut claims = local_claims(&facts, moment);
+    claims.retain(|claim| facts.volume_of(&claim.key).is_none_or(|volume| !facts.is_ephemeral(volume)));
+    let request = DataRequest { claims, machine_is_off: context.machine_is_off, ..DataRequest::default() };
+    Ok((DataPlan::of(&facts, &request, &[]), facts.backups))
+}
+
+/// For all [`local_claims`] of a running cluster.
+pub fn plan_cluster<'a>(
+    context: &'a RecoveryContext,
+    running: &'a RunningCluster,
+    id: &'a str,
+    moment: Option<Timestamp>,
+) -> LocalBoxFuture<'a, Result<DataPlan, RecoveryError>> {
+    Box::pin(async move {
+        let claims = Api::<PersistentVolumeClaim>::all(running.client.clone()).list(&ListParams::default()).await?;
+        let sources = Vec::from_iter(claims.iter().map(ObjectKey::of));
+        let request = |facts: &ClusterFacts| DataRequest {
+            id: id.to_owned(),
+            claims: local_claims(facts, moment),
+            alone: false,
+            machine_is_off: context.machine_is_off,
+        };
+        VolumeReader { context, running, namespace: None, new_volumes: &[] }.settled_plan(&sources, &request).await
+    })
+}
+
+/// `new_volumes` will exist when the operations begin.
+pub async fn plan_claims(
+    context: &RecoveryContext,
+    running: &RunningCluster,
+    request: &DataRequest,
+    new_volumes: &[LocalVolume],
+) -> Result<DataPlan, RecoveryError> {
+    let sources = Vec::from_iter(request.claims.iter().map(WantedClaim::source));
+    let Some(first) = sources.first() else { return Ok(DataPlan::default()) };
+    let is_one_namespace = request.claims.iter().all(|claim| claim.key.namespace == first.namespace);
+    let namespace = is_one_namespace.then_some(&*first.namespace);
+    VolumeReader { context, running, namespace, new_volumes }.settled_plan(&sources, &|_| request.clone()).await
+}
+
+struct VolumeReader<'a> {
+    context: &'a RecoveryContext,
+    running: &'a RunningCluster,
+    namespace: Option<&'a str>,
+    new_volumes: &'a [LocalVolume],
+}
+
+impl VolumeReader<'_> {
+    /// `sources` are the claims whose backups count.
+    async fn settled_plan(
+        &self,
+        sources: &[ObjectKey],
+        request: &dyn Fn(&ClusterFacts) -> DataRequest,
+    ) -> Result<DataPlan, RecoveryError> {
+        let mut is_listing_final = self.wait_for_last_backups(sources).await?;
+        let mut listing = backups(self.context, self.running, sources).await?;
+        let patience = Patience::of(SETTLE_LIMIT);
+        loop {
+            let earlier = self.earlier_operations().await?;
+            let mut facts = match self.facts().await {
+                Ok(facts) => facts,
+                Err(_) if patience.lasts().await => continue,
+                Err(error) => return Err(error),
+            };
+            if !is_listing_final
+                && sources.iter().all(|claim| volume_plan::pending_last_backup(&facts, claim).is_none())
+            {
+                listing = backups(self.context, self.running, sources).await?;
+                is_listing_final = true;
+            }
+
+            facts.backups = listing.clone();
+            let plan = DataPlan::of(&facts, &request(&facts), &earlier);
+            if !plan.is_unsettled() || !patience.lasts().await {
+                return Ok(plan);
+            }
+        }
+    }
+
+    async fn facts(&self) -> Result<ClusterFacts, RecoveryError> {
+        let client = &self.running.client;
+        let mut facts = observe::read(client, self.namespace).await?;
+        if !self.new_volumes.is_empty() {
+            facts.volumes.extend_from_slice(self.new_volumes);
+            let nodes =
+                self.new_volumes.iter().map(|volume| volume.node.clone()).filter(|node| facts.is_reachable(node));
+            observe::read_reports(client, nodes.collect(), true, &mut facts).await;
+        }
+        Ok(facts)
+    }
+
+    /// Returns whether all have ended. It does not wait for one that fails.
+    async fn wait_for_last_backups(&self, sources: &[ObjectKey]) -> Result<bool, RecoveryError> {
+        let patience = Patience::of(LAST_BACKUP_LIMIT);
+        let mut reported = None;
+        loop {
+            let facts = self.facts().await?;
+            let Some(volume) = sources.iter().find_map(|claim| volume_plan::pending_last_backup(&facts, claim)) else {
+                return Ok(true);
+            };
+            if reported.replace(volume.name.clone()).as_ref() != Some(&volume.name) {
+                self.context
+                    .observer
+                    .report(&format!("Waiting for the last backup of the deleted claim {}.", volume.claim));
+            }
+            if volume.record.backup.failure.is_some() || !facts.is_reachable(&volume.node) || !patience.lasts().await {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Returns the operations that change volumes, when all have ended. Those of an interrupted run go on without it.
+    async fn earlier_operations(&self) -> Result<Vec<VolumeOperation>, RecoveryError> {
+        let client = &self.running.client;
+        let mut all = match Api::<VolumeOperation>::all(client.clone()).list(&ListParams::default()).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
+            listed => listed?.items,
+        };
+        all.retain(|it| {
+            it.spec.action != OperationAction::Backup && self.namespace.is_none_or(|name| it.namespace() == name)
+        });
+
+        self.context.observer.follow(client, &mut all).await?;
+        Ok(all)
+    }
+}
+
+pub fn key_secrets(client: &Client) -> Api<Secret> {
+    Api::namespaced(client.clone(), keys::NAMESPACE)
+}
+
+/// The backups as a running cluster sees them once it is unlocked.
+async fn backups(
+    context: &RecoveryContext,
+    running: &RunningCluster,
+    claims: &[ObjectKey],
+) -> Result<BackupListing, RecoveryError> {
+    let secret = key_secrets(&running.client).get_opt(keys::SECRET).await?;
+    let info = raw::get(&running.client, CONFIG_PATH).await?;
+    let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.lineage;
+    let Some(server) = other_home(context, running, secret.as_ref()).await else {
+        return list(context, ClusterLine::new(known.cluster, &known.earlier), secret, claims).await;
+    };
+
+    // An empty listing would give the claims empty volumes.
+    let why = format!("they are on the server {server}; run this there, or remove that server if it is lost for good");
+    let unreadable = |claim: &ObjectKey| (RepositoryName { claim: claim.clone(), volume: String::new() }, why.clone());
+    Ok(BackupListing { unreadable: claims.iter().map(unreadable).collect(), ..BackupListing::default() })
+}
+
+/// The server that keeps the backups in a directory which this machine lacks.
+async fn other_home(context: &RecoveryContext, running: &RunningCluster, secret: Option<&Secret>) -> Option<String> {
+    let home = secret.and_then(keys::home)?;
+    if context.bucket.is_some() || context.backup_place().is_directory_of(home).await {
+        return None;
+    }
+
+    let own = running.is_local.then_some(running.servers.answered_by);
+    let is_elsewhere = running.servers.members.iter().any(|member| member.name == home && Some(member.id) != own);
+    is_elsewhere.then(|| home.to_owned())
+}
+
+async fn list(
+    context: &RecoveryContext,
+    lineage: ClusterLine,
+    secret: Option<Secret>,
+    claims: &[ObjectKey],
+) -> Result<BackupListing, RecoveryError> {
+    if claims.is_empty() {
+        return Ok(BackupListing::default());
+    }
+
+    let shelf = BackupShelf { place: context.backup_place(), lineage };
+    let (secret, warnings) = match &context.key {
+        Some(key) => shelf.place.unlock(secret.unwrap_or_default(), key).await?,
+        None => (secret.unwrap_or_default(), Vec::new()),
+    };
+
+    let listing = shelf.listing(claims, &secret).await?;
+    for warning in warnings.iter().chain(&listing.warnings) {
+        context.observer.warn(warning);
+    }
+    Ok(listing)
+}

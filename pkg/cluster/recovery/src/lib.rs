@@ -1,0 +1,21 @@
+//! Brings back an application, a namespace, missing data, or what follows the restore of a whole store.
+//!
+//! [`facts`] reads the cluster and its past states, [`plan`] decides with pure functions, and [`effects`] carries a plan out.
+//! `volume_plan` chooses the data, and the controller moves it. Each step compares the cluster with its goal, so a second
+//! run goes on where the first one ended. `tests/model` plays the plans against simulated disks.
+//!
+//! It must not know flags or the terminal. Start reading at [`Undo`], which joins the three.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod context;
+pub mod effects;
+mod error;
+pub mod facts;
+mod mark;
+pub mod plan;
+mod undo;
+
+pub use context::{RecoveryContext, RecoveryObserver, RunningCluster};
+pub use error::RecoveryError;
+pub use undo::{Undo, UndoOrigin, UndoRequest};

@@ -1,0 +1,339 @@
+//! Plans the operations that give claims their data.
+
+use std::collections::BTreeMap;
+
+use client::{Cached as _, ObjectKey};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use volume_api::volume::LocalVolume;
+use volume_api::volume_operation::{
+    ClaimPlan, DataSource, OperationAction, OperationSpec, OperationStep, VolumeOperation,
+};
+use volume_plan::objects::{Transplant, transplant};
+use volume_plan::{ClusterFacts, Refusal};
+
+use super::promise::PromisedData;
+use crate::error::RecoveryError;
+
+/// The label with the ID of a recovery on its operations.
+const RECOVERY: &str = "coracle.io/recovery";
+
+pub fn id_at(now: Timestamp) -> String {
+    now.as_millisecond().to_string()
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataWish {
+    /// A claim that has its data keeps it.
+    Newest,
+    /// The last backup up to then. The present data is set aside.
+    Before(Timestamp),
+    Version(String),
+}
+
+impl From<Option<Timestamp>> for DataWish {
+    fn from(moment: Option<Timestamp>) -> Self {
+        moment.map_or(Self::Newest, Self::Before)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct WantedClaim {
+    pub key: ObjectKey,
+    pub wish: DataWish,
+    /// A claim that still waited for its volume has nothing to lose.
+    pub had_volume: bool,
+    /// The name of that volume, if it is known.
+    pub volume: String,
+    /// The claim is gone, and its volume is not.
+    pub is_retained: bool,
+    /// It gives up a volume that began empty in place of that one, as after a new installation.
+    pub takes_earlier_volume: bool,
+    /// The namespace whose claim of this name has the backups.
+    pub copied_from: Option<String>,
+}
+
+impl WantedClaim {
+    pub fn new(key: ObjectKey, wish: DataWish) -> Self {
+        Self {
+            key,
+            wish,
+            had_volume: true,
+            volume: String::new(),
+            is_retained: false,
+            takes_earlier_volume: false,
+            copied_from: None,
+        }
+    }
+
+    pub fn source(&self) -> ObjectKey {
+        ObjectKey::new(self.copied_from.as_deref().unwrap_or(&self.key.namespace), &self.key.name)
+    }
+
+    fn spec(&self) -> OperationSpec {
+        let recovery = OperationSpec {
+            action: OperationAction::Recover,
+            claims: vec![self.key.name.to_string()],
+            ..OperationSpec::default()
+        };
+        match &self.wish {
+            DataWish::Newest => recovery,
+            DataWish::Before(time) => OperationSpec { time: Some(*time), replace: true, ..recovery },
+            DataWish::Version(id) => OperationSpec::of_version(&self.key.name, id),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct DataRequest {
+    /// The same in all runs of one recovery: see [`id_at`].
+    pub id: String,
+    /// Those of one namespace have the same wish.
+    pub claims: Vec<WantedClaim>,
+    /// Otherwise the other claims of their pods come along.
+    pub alone: bool,
+    pub machine_is_off: bool,
+}
+
+pub struct PlannedOperation {
+    pub operation: VolumeOperation,
+    /// The data that it must bring.
+    pub promised: Vec<PromisedData>,
+    /// The volume and the claim of a copy, which must exist first.
+    pub target: Option<(LocalVolume, PersistentVolumeClaim)>,
+}
+
+#[derive(Default)]
+pub struct DataPlan {
+    pub promised: Vec<PromisedData>,
+    pub operations: Vec<PlannedOperation>,
+    pub refusals: Vec<Refusal>,
+    /// Claims that keep their data, although another claim of their pod goes back.
+    pub left_out: Vec<ObjectKey>,
+}
+
+impl DataPlan {
+    /// `earlier` are the operations that have ended.
+    pub fn of(facts: &ClusterFacts, request: &DataRequest, earlier: &[VolumeOperation]) -> Self {
+        // A second step back would set the writes since the first one aside.
+        let is_done = |it: &&VolumeOperation| it.spec.replace && recovery_of(it) == Some(&request.id);
+        let mut plan = Self { promised: earlier.iter().filter(is_done).flat_map(results).collect(), ..Self::default() };
+
+        let mut specs = BTreeMap::<&str, OperationSpec>::new();
+        for claim in &request.claims {
+            let key = &claim.key;
+            if plan.promised.iter().any(|row| row.claim == key.to_string()) {
+                continue;
+            }
+
+            let is_foreign = facts.volume_of(key).is_none() && facts.claim(key).is_some_and(is_bound);
+            if claim.copied_from.is_some() {
+                plan.add_copy(facts, request, claim);
+            } else if is_foreign && !matches!(claim.wish, DataWish::Version(_)) {
+                plan.promised.push(PromisedData::without_node(key, DataSource::Unchanged));
+            } else {
+                let first =
+                    OperationSpec { alone: request.alone, machine_is_off: request.machine_is_off, ..claim.spec() };
+                specs.entry(&key.namespace).and_modify(|spec| spec.claims.push(key.name.to_string())).or_insert(first);
+            }
+        }
+
+        for (namespace, spec) in specs {
+            for claims in volume_plan::groups(facts, namespace, &spec) {
+                plan.add_group(facts, request, namespace, OperationSpec { claims, ..spec.clone() });
+            }
+        }
+        plan.correct_promises(request);
+        for planned in &mut plan.operations {
+            planned.operation.metadata.labels.get_or_insert_default().insert(RECOVERY.to_owned(), request.id.clone());
+        }
+        plan
+    }
+
+    fn add_group(&mut self, facts: &ClusterFacts, request: &DataRequest, namespace: &str, spec: OperationSpec) {
+        let claims = match volume_plan::resolve(facts, namespace, &spec) {
+            Ok(claims) => claims,
+            // Later data is better than none, and the plan warns of it.
+            Err(Refusal::NoBackupInTime(_)) if spec.time.is_some() => {
+                return self.add_group(facts, request, namespace, OperationSpec { time: None, replace: false, ..spec });
+            }
+            Err(refusal) => {
+                return match with_earlier_volume(facts, request, &spec, &refusal) {
+                    Some(spec) => self.add_group(facts, request, namespace, spec),
+                    None => self.refusals.push(refusal),
+                };
+            }
+        };
+
+        if spec.alone {
+            match volume_plan::left_out(facts, namespace, &spec) {
+                Ok(others) => self.left_out.extend(others.iter().map(|name| ObjectKey::new(namespace, name))),
+                Err(refusal) => return self.refusals.push(refusal),
+            }
+        }
+        let promise = |claim: &ClaimPlan| PromisedData {
+            has_all_writes: claim.is_new && !spec.replace && is_last_backup(facts, &claim.source),
+            ..PromisedData::of(namespace, claim)
+        };
+        let promised: Vec<_> = claims.iter().map(promise).collect();
+        self.promised.extend_from_slice(&promised);
+        if claims.iter().any(|claim| claim.has_work() || claim.rebinds) {
+            self.operations.push(PlannedOperation {
+                operation: VolumeOperation::new(namespace, spec),
+                promised,
+                target: None,
+            });
+        }
+    }
+
+    fn add_copy(&mut self, facts: &ClusterFacts, request: &DataRequest, claim: &WantedClaim) {
+        let source = claim.source();
+        // The volume of an interrupted run takes no other backup.
+        let granted = facts.volume_of(&claim.key).and_then(|volume| volume.record.granted.as_ref()).map(|it| &it.id);
+        let chosen = match (granted, &claim.wish) {
+            (Some(id), _) | (_, DataWish::Version(id)) => {
+                Ok(facts.backups.entries.iter().find(|it| it.repository.claim == source && it.id == *id))
+            }
+            _ => volume_plan::choose_backup(facts, &source, &claim.spec()),
+        };
+        let backup = match (chosen, &claim.wish) {
+            (Ok(Some(backup)), _) => backup,
+            (Err(refusal), _) => return self.refusals.push(refusal),
+            (Ok(None), DataWish::Version(_)) => return self.refusals.push(Refusal::NoBackup(source)),
+            (Ok(None), _) if facts.backups.entries.iter().any(|it| it.repository.claim == source) => {
+                return self.refusals.push(Refusal::NoBackupInTime(source));
+            }
+            (Ok(None), _) => return self.promised.push(PromisedData::without_node(&claim.key, DataSource::Empty)),
+        };
+
+        // A second run finds the volume of the first.
+        let uid = format!("{:.32x}", Sha256::digest(format!("{} {}", request.id, claim.key)));
+        let Some(Transplant { volume, claim: object, operation }) = transplant(backup, &claim.key, &uid) else {
+            return self.refusals.push(Refusal::NotLocal(source));
+        };
+        let source = DataSource::Backup { repository: backup.repository.to_string(), time: backup.time };
+        let promised = PromisedData { node: volume.node.clone(), ..PromisedData::without_node(&claim.key, source) };
+        self.promised.push(promised.clone());
+        self.operations.push(PlannedOperation { operation, promised: vec![promised], target: Some((volume, object)) });
+    }
+
+    /// For the claims that no operation concerns. A retained volume of a CSI driver is bound again with the objects.
+    fn correct_promises(&mut self, request: &DataRequest) {
+        self.promised.retain_mut(|row| {
+            let wanted = request.claims.iter().find(|claim| row.node.is_empty() && claim.key.to_string() == row.claim);
+            if wanted.is_some_and(|claim| claim.is_retained) {
+                row.source = DataSource::Unchanged;
+            }
+            wanted.is_none_or(|claim| claim.had_volume)
+        });
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.promised.is_empty() && self.refusals.is_empty()
+    }
+
+    pub fn has_work(&self) -> bool {
+        !self.operations.is_empty()
+    }
+
+    /// Whether a refusal may pass within seconds.
+    pub fn is_unsettled(&self) -> bool {
+        self.refusals.iter().any(|it| it.is_transient() || matches!(it, Refusal::Busy(..)))
+    }
+
+    /// The claims that the operations concern.
+    pub fn refilled(&self) -> Vec<ObjectKey> {
+        let rows = self.operations.iter().flat_map(|planned| &planned.promised);
+        rows.filter_map(|row| row.claim.split_once('/'))
+            .map(|(namespace, name)| ObjectKey::new(namespace, name))
+            .collect()
+    }
+
+    pub fn check_refusals(&self) -> Result<(), RecoveryError> {
+        if self.refusals.is_empty() { Ok(()) } else { Err(RecoveryError::Refused) }
+    }
+
+    /// Fails if this plan would give a claim worse data than the user has agreed to.
+    pub fn check_keeps(&self, agreed: &[PromisedData], moment: Option<Timestamp>) -> Result<(), RecoveryError> {
+        // A refusal fails the recovery later, and does not hold up the other claims.
+        let is_planned =
+            |it: &&PromisedData| self.refusals.is_empty() || self.promised.iter().any(|own| own.claim == it.claim);
+        let breaches: Vec<_> =
+            agreed.iter().filter(is_planned).filter_map(|it| it.breach(&self.promised, moment)).collect();
+        if breaches.is_empty() { Ok(()) } else { Err(RecoveryError::PlanChanged(breaches)) }
+    }
+}
+
+/// Settles the choice between the unrelated volumes of a claim: its group gets the last instant of the saved one.
+fn with_earlier_volume(
+    facts: &ClusterFacts,
+    request: &DataRequest,
+    spec: &OperationSpec,
+    refusal: &Refusal,
+) -> Option<OperationSpec> {
+    let wanted =
+        |key: &ObjectKey| request.claims.iter().find(|it| it.key == *key && it.takes_earlier_volume && !spec.replace);
+    let (claim, volume) = match refusal {
+        Refusal::BeganBlank(key, earlier) => (wanted(key)?, earlier),
+        Refusal::SeveralVolumes { claim, volumes } => {
+            let claim = wanted(claim)?;
+            (claim, volumes.iter().find(|volume| **volume == claim.volume)?)
+        }
+        _ => return None,
+    };
+
+    let of_volume = OperationSpec { from_volume: Some(volume.clone()), replace: true, ..spec.clone() };
+    if spec.claims.len() == 1 {
+        return Some(of_volume);
+    }
+    let of_saved = |name: &String| {
+        let partner = wanted(&ObjectKey::new(&claim.key.namespace, name))?;
+        let spec = OperationSpec { from_volume: Some(partner.volume.clone()), ..of_volume.clone() };
+        Some(volume_plan::choose_backup(facts, &partner.key, &spec).ok()??.time)
+    };
+    let time = spec.claims.iter().map(of_saved).collect::<Option<Vec<_>>>()?.into_iter().max();
+    Some(OperationSpec { time, from_volume: None, ..of_volume })
+}
+
+/// Whether it is the backup after the deletion of its claim, and the claim has had no later data.
+fn is_last_backup(facts: &ClusterFacts, source: &DataSource) -> bool {
+    let DataSource::Backup { repository, time } = source else { return false };
+    let all = &facts.backups.entries;
+    all.iter().find(|it| it.time == *time && it.repository.to_string() == *repository).is_some_and(|backup| {
+        let claim = &backup.repository.claim;
+        backup.description.is_last
+            && volume_plan::pending_last_backup(facts, claim).is_none()
+            && all.iter().all(|other| other.repository.claim != *claim || other.counter() <= backup.counter())
+    })
+}
+
+fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+    claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"))
+}
+
+/// The claims that have a local volume, or no volume but backups. An ephemeral one on a retired node ends with its pod.
+pub fn local_claims(facts: &ClusterFacts, moment: Option<Timestamp>) -> Vec<WantedClaim> {
+    let is_wanted = |claim: &&PersistentVolumeClaim| {
+        let key = ObjectKey::of(*claim);
+        match facts.volume_of(&key) {
+            _ if claim.metadata.deletion_timestamp.is_some() => false,
+            Some(volume) => !facts.is_ephemeral(volume) || facts.nodes.contains_key(&volume.node),
+            None => !is_bound(claim) && facts.backups.entries.iter().any(|entry| entry.repository.claim == key),
+        }
+    };
+    facts.claims.iter().filter(is_wanted).map(|claim| WantedClaim::new(ObjectKey::of(claim), moment.into())).collect()
+}
+
+fn recovery_of(operation: &VolumeOperation) -> Option<&String> {
+    operation.metadata.labels.as_ref()?.get(RECOVERY)
+}
+
+/// The data that an operation has given its claims.
+pub fn results(operation: &VolumeOperation) -> Vec<PromisedData> {
+    if operation.status.step != OperationStep::Complete {
+        return Vec::new();
+    }
+    operation.status.claims.iter().map(|claim| PromisedData::of(operation.namespace(), claim)).collect()
+}

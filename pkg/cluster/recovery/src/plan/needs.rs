@@ -1,0 +1,171 @@
+//! Which objects come along with which: a workload's configuration, claims, permissions, Services and routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use apimachinery::labels::LabelSelector;
+use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::text;
+use import::{has_labels, pod_spec};
+use pod_rules::references::{ReferenceKind, pod_references};
+use serde_json::Value;
+use volume_binding::PROVISIONED_BY;
+
+use super::objects::{
+    CLAIM, DEFINITION, NAMESPACE, ObjectName, ObjectSet, VOLUME, annotation, group_of, kind_of, pod_template,
+    uses_claim,
+};
+
+const GATEWAY_API: &str = "gateway.networking.k8s.io";
+
+/// For one namespace and the cluster-wide objects.
+pub struct NeedGraph(BTreeMap<ObjectName, Vec<ObjectName>>);
+
+impl NeedGraph {
+    pub fn of(objects: &ObjectSet, namespace: &str) -> Self {
+        let mut edges = BTreeMap::<ObjectName, Vec<ObjectName>>::new();
+        for (name, object) in objects.within(namespace).chain(objects.within("")) {
+            if !objects.returns(name) {
+                continue;
+            }
+
+            let mut needed = named_by(objects, name, object);
+            needed.retain(|other| objects.returns(other));
+            edges.entry(name.clone()).or_default().extend(needed);
+            for served in served_by(objects, name, object) {
+                edges.entry(served).or_default().push(name.clone());
+            }
+        }
+        Self(edges)
+    }
+
+    /// These objects with all that come along.
+    pub fn reach(&self, mut open: Vec<ObjectName>) -> BTreeSet<ObjectName> {
+        let mut reached = BTreeSet::new();
+        while let Some(name) = open.pop() {
+            if !reached.contains(&name) {
+                open.extend(self.0.get(&name).into_iter().flatten().cloned());
+                reached.insert(name);
+            }
+        }
+        reached
+    }
+}
+
+/// The objects that this one refers to. Some may not exist.
+fn named_by(objects: &ObjectSet, name: &ObjectName, object: &Value) -> Vec<ObjectName> {
+    let beside = |kind: &str, other: &str| ObjectName::new(&name.namespace, kind, other);
+    let global = |kind: &str, path: &str| ObjectName::new("", kind, object.str_at(path));
+    let secrets = |list: &str, field: &str| {
+        Vec::from_iter(object.array_at(list).iter().map(|entry| beside("secret", entry.str_at(field))))
+    };
+
+    let mut named = match name.kind.as_str() {
+        _ if name.is_workload() => named_by_workload(objects, object),
+        CLAIM => {
+            let is_hand_written =
+                |it: &ObjectName| objects.get(it).is_some_and(|it| annotation(it, PROVISIONED_BY).is_empty());
+            let volume = Some(global(VOLUME, "spec/volumeName")).filter(is_hand_written);
+            volume.into_iter().chain([global("storageclass", "spec/storageClassName")]).collect()
+        }
+        "serviceaccount" => secrets("imagePullSecrets", "name"),
+        "rolebinding" if object.str_at("roleRef/kind") == "Role" => vec![beside("role", object.str_at("roleRef/name"))],
+        "rolebinding" | "clusterrolebinding" => vec![global("clusterrole", "roleRef/name")],
+        "ingress" => {
+            [secrets("spec/tls", "secretName"), vec![global("ingressclass", "spec/ingressClassName")]].concat()
+        }
+        _ if group_of(object) == GATEWAY_API => {
+            let parents = object.array_at("spec/parentRefs").iter();
+            let gateways = parents.map(|parent| referred(&name.namespace, &format!("gateway.{GATEWAY_API}"), parent));
+            let class = global(&format!("gatewayclass.{GATEWAY_API}"), "spec/gatewayClassName");
+            gateways.filter(|gateway| gateway.namespace == name.namespace).chain([class]).collect()
+        }
+        _ => Vec::new(),
+    };
+
+    let plural = objects.saved(name).map_or("", |saved| &saved.plural);
+    named.push(ObjectName::new("", DEFINITION, &format!("{plural}.{}", group_of(object))));
+    named.push(ObjectName::new("", NAMESPACE, &name.namespace));
+    named
+}
+
+fn named_by_workload(objects: &ObjectSet, workload: &Value) -> Vec<ObjectName> {
+    let namespace = workload.namespace();
+    let spec = pod_spec(workload);
+    let account = Some(spec.str_at("serviceAccountName")).filter(|name| !name.is_empty()).unwrap_or("default");
+    let mut named = vec![
+        ObjectName::new(namespace, "serviceaccount", account),
+        ObjectName::new("", "priorityclass", spec.str_at("priorityClassName")),
+        ObjectName::new("", "runtimeclass", spec.str_at("runtimeClassName")),
+    ];
+
+    for reference in pod_references(pod_template(workload)) {
+        match reference.kind {
+            ReferenceKind::Secret => named.push(ObjectName::new(namespace, "secret", &reference.name)),
+            ReferenceKind::ConfigMap => named.push(ObjectName::new(namespace, "configmap", &reference.name)),
+            ReferenceKind::Claim => {}
+        }
+    }
+    for device in spec.array_at("resourceClaims") {
+        named.push(ObjectName::new(namespace, "resourceclaim", device.str_at("resourceClaimName")));
+        named.push(ObjectName::new(namespace, "resourceclaimtemplate", device.str_at("resourceClaimTemplateName")));
+    }
+
+    let others = objects.within(namespace).map(|(name, _)| name);
+    named.extend(others.filter(|name| name.kind == CLAIM && uses_claim(workload, &name.name)).cloned());
+    named
+}
+
+/// `reference` has a name, and may have a namespace.
+fn referred(namespace: &str, kind: &str, reference: &Value) -> ObjectName {
+    ObjectName::new(reference["namespace"].as_str().unwrap_or(namespace), kind, text(&reference["name"]))
+}
+
+/// The objects for whose sake this one exists.
+fn served_by(objects: &ObjectSet, name: &ObjectName, object: &Value) -> Vec<ObjectName> {
+    let namespace = name.namespace.as_str();
+    let service = |reference: &Value| referred(namespace, "service", reference);
+    let by_kind = |reference: &Value| referred(namespace, &kind_of(reference), reference);
+    let workloads = |selects: &dyn Fn(&Value) -> bool| {
+        let all = objects.within(namespace).filter(|(name, _)| name.is_workload() && objects.returns(name));
+        all.filter(|(_, it)| selects(&pod_template(it)["metadata"]["labels"])).map(|(name, _)| name.clone()).collect()
+    };
+    let selected = |path: &str| {
+        let selector = LabelSelector::from_value(object.at(path)).unwrap_or_else(|_| LabelSelector::nothing());
+        workloads(&|labels| selector.matches_map(labels.as_object()))
+    };
+    let in_rules = |path: &'static str| object.array_at("spec/rules").iter().flat_map(move |rule| rule.array_at(path));
+
+    let mut served: Vec<ObjectName> = match name.kind.as_str() {
+        "service" => workloads(&|labels| has_labels(labels, &object["spec"]["selector"])),
+        "poddisruptionbudget" => selected("spec/selector"),
+        "networkpolicy" => selected("spec/podSelector"),
+        "horizontalpodautoscaler" => vec![by_kind(&object["spec"]["scaleTargetRef"])],
+        "rolebinding" | "clusterrolebinding" => {
+            object.array_at("subjects").iter().filter_map(|subject| subject_name(namespace, subject)).collect()
+        }
+        "ingress" => {
+            let backends = in_rules("http/paths").map(|path| &path["backend"]).chain(object.at("spec/defaultBackend"));
+            backends.map(|backend| service(&backend["service"])).collect()
+        }
+        "mutatingwebhookconfiguration" | "validatingwebhookconfiguration" => {
+            object.array_at("webhooks").iter().map(|hook| service(&hook["clientConfig"]["service"])).collect()
+        }
+        "apiservice" => vec![service(&object["spec"]["service"])],
+        _ if group_of(object) == GATEWAY_API => in_rules("backendRefs").map(service).collect(),
+        _ => Vec::new(),
+    };
+    served.extend(object.array_at("metadata/ownerReferences").iter().map(by_kind));
+    served
+}
+
+fn subject_name(namespace: &str, subject: &Value) -> Option<ObjectName> {
+    let name = text(&subject["name"]);
+    match subject.kind() {
+        "ServiceAccount" => Some(referred(namespace, "serviceaccount", subject)),
+        "Group" => Some(ObjectName::new("", NAMESPACE, name.strip_prefix("system:serviceaccounts:")?)),
+        _ => {
+            let (namespace, account) = name.strip_prefix("system:serviceaccount:")?.split_once(':')?;
+            Some(ObjectName::new(namespace, "serviceaccount", account))
+        }
+    }
+}

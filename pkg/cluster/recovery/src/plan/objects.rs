@@ -1,0 +1,286 @@
+//! The objects of a cluster at one moment, and the names that people give them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+
+use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::text;
+use backup_coverage::unfinished::APPLICATION_MARK;
+use backup_coverage::{RunningWorkload, WorkloadName};
+use client::ObjectKey;
+use export::{Omission, SavedObject, built_in_kind};
+use import::switch;
+use jiff::Timestamp;
+use serde_json::Value;
+
+/// The annotation of a workload that waits for its data.
+pub const STOPPED: &str = "coracle.io/stopped-by-recovery";
+/// An annotation with the digest that an application had after its recovery, or for a namespace with the store's revision.
+/// So a repeated command does not undo itself.
+pub const RECOVERED: &str = "coracle.io/recovered";
+
+pub const RELEASE: &str = "release";
+pub const CLAIM: &str = "pvc";
+pub const VOLUME: &str = "persistentvolume";
+pub const NAMESPACE: &str = "namespace";
+pub const DEFINITION: &str = "customresourcedefinition";
+
+const WORKLOADS: [&str; 8] =
+    ["deployment", "statefulset", "daemonset", "cronjob", "job", "pod", "replicaset", "replicationcontroller"];
+const OTHER_NAMES: [(&str, &str); 11] = [
+    ("helm", RELEASE),
+    ("claim", CLAIM),
+    ("persistentvolumeclaim", CLAIM),
+    ("deploy", "deployment"),
+    ("sts", "statefulset"),
+    ("ds", "daemonset"),
+    ("cj", "cronjob"),
+    ("cm", "configmap"),
+    ("svc", "service"),
+    ("secrets", "secret"),
+    ("ing", "ingress"),
+];
+/// Most of their fields cannot change, or others depend on them.
+const NEVER_SET_BACK: [&str; 7] = ["job", "pod", "resourceclaim", NAMESPACE, CLAIM, VOLUME, DEFINITION];
+const COUNTERS: [&str; 2] = ["deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation"];
+
+/// An object or a Helm release. It prints as `deployment/wiki`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectName {
+    /// Empty for a cluster-wide object.
+    pub namespace: String,
+    /// In lower case. That of a custom resource ends with its group.
+    pub kind: String,
+    pub name: String,
+}
+
+impl ObjectName {
+    pub fn new(namespace: &str, kind: &str, name: &str) -> Self {
+        Self { namespace: namespace.to_owned(), kind: kind.to_owned(), name: name.to_owned() }
+    }
+
+    pub fn of(object: &Value) -> Self {
+        Self::new(object.namespace(), &kind_of(object), object.name())
+    }
+
+    /// Reads `KIND/NAME`. Without a namespace it takes only the common kinds, because the text may be a mistyped path.
+    pub fn parse(namespace: Option<&str>, text: &str) -> Option<Self> {
+        let (word, name) = text.split_once('/').filter(|(_, name)| !name.is_empty() && !name.contains('/'))?;
+        let word = word.to_lowercase();
+        let word = word.trim_end_matches(".apps").trim_end_matches(".batch");
+        let is_it = |known: &str| word == known || word.strip_suffix('s') == Some(known);
+
+        let mut kinds = OTHER_NAMES.into_iter().chain(WORKLOADS.map(|kind| (kind, kind)));
+        let common = kinds.find(|(other, kind)| is_it(other) || is_it(kind)).map(|(_, kind)| kind);
+        let other = (namespace.is_some() && word.starts_with(char::is_alphabetic)).then_some(word);
+        Some(Self::new(namespace.unwrap_or("default"), common.or(other)?, name))
+    }
+
+    pub fn is_workload(&self) -> bool {
+        WORKLOADS.contains(&self.kind.as_str())
+    }
+
+    /// Whether it ends by itself, so that its deletion is usually no mistake.
+    pub fn is_short_lived(&self) -> bool {
+        self.kind == "job" || self.kind == "pod"
+    }
+
+    pub fn can_be_set_back(&self) -> bool {
+        !NEVER_SET_BACK.contains(&self.kind.as_str())
+    }
+
+    /// This workload, if it is expected to have pods.
+    pub fn running(&self, pods: i64) -> Option<RunningWorkload> {
+        let Self { namespace, kind, name } = self.clone();
+        let ready = usize::try_from(pods).ok().filter(|ready| *ready > 0)?;
+        Some(RunningWorkload { workload: WorkloadName { namespace, kind, name }, ready })
+    }
+
+    /// The command that recovers it.
+    pub fn command(&self) -> String {
+        if self.kind == NAMESPACE {
+            return format!("coracle recover -n {}", self.name);
+        }
+        format!("coracle recover -n {} {}", self.namespace, shell_word(&self.to_string()))
+    }
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.kind, self.name)
+    }
+}
+
+/// The name of a Role may have any character, and the administrator pastes the commands.
+pub fn shell_word(text: &str) -> String {
+    if text.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_./:".contains(sign)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+pub fn group_of(object: &Value) -> &str {
+    object.api_version().split_once('/').map_or("", |(group, _)| group)
+}
+
+/// The kind of an object or of an owner reference, as [`ObjectName`] has it.
+pub fn kind_of(object: &Value) -> String {
+    match built_in_kind(object) {
+        "PersistentVolumeClaim" => CLAIM.to_owned(),
+        "" => format!("{}.{}", object.kind().to_lowercase(), group_of(object)),
+        kind => kind.to_lowercase(),
+    }
+}
+
+pub fn annotation<'a>(object: &'a Value, key: &str) -> &'a str {
+    text(&object["metadata"]["annotations"][key])
+}
+
+pub fn remove_annotation(object: &mut Value, key: &str) {
+    if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.remove(key);
+    }
+}
+
+pub fn created(object: &Value) -> Option<Timestamp> {
+    object.meta_str("creationTimestamp").parse().ok()
+}
+
+pub fn pod_template(workload: &Value) -> &Value {
+    workload.at("spec/jobTemplate").unwrap_or(workload).at("spec/template").unwrap_or(workload)
+}
+
+/// Whether the pods of a workload mount this claim of its namespace.
+pub fn uses_claim(workload: &Value, claim: &str) -> bool {
+    let is_from = |template: &Value| {
+        let ordinal = claim.strip_prefix(&format!("{}-{}-", template.name(), workload.name()));
+        ordinal.is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())
+    };
+    import::claims_of(import::pod_spec(workload)).any(|name| name == claim)
+        || workload.array_at("spec/volumeClaimTemplates").iter().any(is_from)
+}
+
+/// The object without the fields that the cluster or a recovery has set.
+pub fn as_written(object: &Value) -> Value {
+    let mut written = object.clone();
+    if let Some(patch) = switch::start_patch_with(object, STOPPED) {
+        // It fails only for a patch that is no object.
+        let _ = apimachinery::patch::merge_patch(&mut written, &patch);
+    }
+    export::remove_assigned(&mut written);
+    if let Some(annotations) = written.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.retain(|key, _| key != RECOVERED && !key.starts_with(APPLICATION_MARK));
+    }
+    written
+}
+
+/// The parts that a recovery sets back, in a form that can be compared.
+pub fn contents(object: &Value) -> Value {
+    let mut contents = as_written(object);
+    for counter in COUNTERS {
+        remove_annotation(&mut contents, counter);
+    }
+    contents.metadata_mut().retain(|part, value| {
+        ["labels", "annotations"].contains(&part.as_str()) && value.as_object().is_some_and(|map| !map.is_empty())
+    });
+    if built_in_kind(object) == "Service" {
+        contents["spec"]["clusterIP"] = Value::Null;
+        contents["spec"]["clusterIPs"] = Value::Null;
+    }
+
+    remove_unset(&mut contents);
+    contents
+}
+
+/// The store leaves out some nulls that the API serves, and the start of a DaemonSet leaves an empty selector.
+fn remove_unset(value: &mut Value) {
+    match value {
+        Value::Object(fields) => fields.retain(|name, field| {
+            remove_unset(field);
+            !(field.is_null() || name == "nodeSelector" && field.as_object().is_some_and(|map| map.is_empty()))
+        }),
+        Value::Array(items) => items.iter_mut().for_each(remove_unset),
+        _ => {}
+    }
+}
+
+/// The contents whose change counts as a change of the application. Scaling, pauses, restarts and the notes of controllers do not.
+pub fn substance(object: &Value) -> Value {
+    let mut substance = contents(object);
+    if built_in_kind(object) != "Ingress" {
+        substance["metadata"] = Value::Null;
+    }
+    if let Some(spec) = substance.get_mut("spec").and_then(Value::as_object_mut) {
+        spec.retain(|field, _| !["replicas", "paused", "suspend"].contains(&field.as_str()));
+    }
+    if let Some(template) = substance.pointer_mut("/spec/template/metadata").filter(|it| it.is_object()) {
+        apimachinery::meta::object_mut(&mut template["annotations"]).remove("kubectl.kubernetes.io/restartedAt");
+    }
+    substance
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ObjectSet(BTreeMap<ObjectName, Rc<SavedObject>>);
+
+impl ObjectSet {
+    /// Whether a plan can need the object.
+    pub fn takes(object: &Value) -> bool {
+        let kind = built_in_kind(object);
+        !(object.kind().is_empty()
+            || export::is_transient(kind)
+            || kind == "Pod" && export::controller_of(object).is_some())
+    }
+
+    pub fn add(&mut self, plural: &str, object: Value) {
+        if Self::takes(&object) {
+            self.0.insert(ObjectName::of(&object), Rc::new(SavedObject { plural: plural.to_owned(), object }));
+        }
+    }
+
+    pub fn set(&mut self, name: ObjectName, saved: Option<Rc<SavedObject>>) {
+        match saved {
+            Some(saved) => self.0.insert(name, saved),
+            None => self.0.remove(&name),
+        };
+    }
+
+    pub fn saved(&self, name: &ObjectName) -> Option<&Rc<SavedObject>> {
+        self.0.get(name)
+    }
+
+    pub fn get(&self, name: &ObjectName) -> Option<&Value> {
+        self.0.get(name).map(|saved| &saved.object)
+    }
+
+    pub fn has(&self, name: &ObjectName) -> bool {
+        self.0.contains_key(name)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = (&ObjectName, &Rc<SavedObject>)> {
+        self.0.iter()
+    }
+
+    pub fn within<'a>(&'a self, namespace: &str) -> impl Iterator<Item = (&'a ObjectName, &'a Value)> + use<'a> {
+        let end = ObjectName::new(&format!("{namespace}\0"), "", "");
+        self.0.range(ObjectName::new(namespace, "", "")..end).map(|(name, saved)| (name, &saved.object))
+    }
+
+    /// The workloads that should run once these claims have their data.
+    pub fn users_of(&self, claims: &[ObjectKey]) -> Vec<RunningWorkload> {
+        let users = claims.iter().flat_map(|claim| {
+            self.within(&claim.namespace)
+                .filter(|(name, it)| name.is_workload() && self.returns(name) && uses_claim(it, &claim.name))
+        });
+        users.filter_map(|(name, workload)| name.running(workload.i64_at("spec/replicas")?)).collect()
+    }
+
+    /// Why an object of this set does not return.
+    pub fn omission(&self, object: &Value) -> Option<Omission> {
+        export::omission(object, || self.get(&ObjectName::new(object.namespace(), "service", object.name())))
+    }
+
+    pub fn returns(&self, name: &ObjectName) -> bool {
+        self.get(name).is_some_and(|object| self.omission(object).is_none())
+    }
+}

@@ -1,0 +1,340 @@
+//! Compares an application of an earlier state with the cluster. Nothing but the objects of this plan is written.
+
+use std::collections::{BTreeSet, HashMap};
+
+use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::text;
+use client::ObjectKey;
+use export::{built_in_kind, controller_of};
+use import::{ImportedObject, ResourceType, describe, switch};
+use serde_json::Value;
+use sorting::{CollectTree as _, Sort as _};
+use volume_api::volume::{LocalVolume, OPERATION};
+use volume_binding::SELECTED_NODE;
+
+use super::application::Application;
+use super::data::{DataRequest, DataWish, WantedClaim};
+use super::goal::UndoGoal;
+use super::helm;
+use super::needs::NeedGraph;
+use super::objects::{
+    CLAIM, DEFINITION, NAMESPACE, ObjectName, ObjectSet, RELEASE, STOPPED, VOLUME, annotation, as_written, contents,
+    created, group_of, kind_of, remove_annotation, uses_claim,
+};
+use crate::error::RecoveryError;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObjectAction {
+    Create,
+    SetBack,
+    /// It is as it was. An interrupted run may still owe it its owners.
+    Keep,
+    /// It has changed, and stays so.
+    Leave,
+    /// A later revision of the release has added it.
+    Delete,
+    /// It runs no pods until the data and the objects are back.
+    Hold,
+    /// It is younger than the goal, like the Job of a bad migration, and would ruin the restored data.
+    Stop,
+}
+
+#[derive(Default)]
+pub struct WritePlan {
+    /// In the order of creation. A workload that is held has a second entry for that.
+    pub steps: Vec<(ObjectAction, ImportedObject)>,
+    pub claims: Vec<WantedClaim>,
+    /// The present UID of each saved owner that exists.
+    pub uids: HashMap<String, String>,
+    pub notes: Vec<String>,
+    /// The goal is a whole namespace.
+    pub covers_namespace: bool,
+}
+
+impl WritePlan {
+    pub fn of(goal: &UndoGoal, live: &ObjectSet) -> Result<Self, RecoveryError> {
+        let application = &goal.application;
+        let present = Application::find(live, &application.name);
+        let shared = shared_now(application, present.as_ref(), live);
+        let mut plan = Self { covers_namespace: application.name.kind == NAMESPACE, ..Self::default() };
+        let rolled_back = plan.roll_releases_back(goal, live)?;
+
+        for (name, saved) in application.objects.all() {
+            let object = &saved.object;
+            if helm::is_record(object) && helm::release_of(object).is_some_and(|it| rolled_back.contains(&it)) {
+                continue;
+            }
+
+            let current = live.get(name);
+            let is_own = application.own.contains(name) && !(current.is_some() && shared.contains(name));
+            let action = match current {
+                None => ObjectAction::Create,
+                Some(current) if current.is_deleting() => return Err(deleting(current, live)),
+                Some(current) if !name.can_be_set_back() || contents(current) == contents(object) => ObjectAction::Keep,
+                Some(_) if is_own && goal.sets_back => ObjectAction::SetBack,
+                Some(_) => ObjectAction::Leave,
+            };
+
+            let mut prepared = prepare(&saved.plural, object, &application.objects);
+            if name.kind == CLAIM {
+                plan.add_claim(goal, live, &mut prepared, is_own);
+            }
+            plan.find_owners(object, live, goal.copied_from.is_none());
+            let is_unfinished = current.is_some_and(import::managers::is_unfinished);
+            if is_own || action != ObjectAction::Keep || is_unfinished || *name == application.name {
+                plan.steps.push((action, prepared));
+            }
+        }
+
+        if application.name.kind == CLAIM && plan.claims.is_empty() {
+            let key = ObjectKey::new(&application.name.namespace, &application.name.name);
+            plan.claims.push(WantedClaim {
+                copied_from: goal.copied_from.clone(),
+                ..WantedClaim::new(key, goal.data.clone())
+            });
+        }
+        if let (RELEASE, true, Some(present)) = (application.name.kind.as_str(), goal.sets_back, &present) {
+            plan.delete_additions(goal, present);
+        }
+        plan.steps.sort_stable_by_key(|(_, object)| export::apply_order(built_in_kind(&object.body)));
+        Ok(plan)
+    }
+
+    /// Returns the releases that get a new revision in place of their saved records.
+    fn roll_releases_back(&mut self, goal: &UndoGoal, live: &ObjectSet) -> Result<Vec<ObjectName>, RecoveryError> {
+        let saved = &goal.application.objects;
+        let records = saved.all().map(|(_, it)| &it.object).filter(|it| goal.sets_back && helm::is_record(it));
+        let releases: BTreeSet<_> = records.filter_map(helm::release_of).collect_tree();
+
+        let mut rolled_back = Vec::new();
+        for release in releases {
+            let Some(last) = helm::last_record(saved, &release).filter(|it| !helm::is_uninstalled(it)) else {
+                continue;
+            };
+            let present = helm::records(live, &release);
+            if present.iter().all(|record| helm::revision(record) <= helm::revision(last)) {
+                continue;
+            }
+
+            for record in
+                helm::roll_back(last, &present).ok_or_else(|| RecoveryError::HelmRecord(release.to_string()))?
+            {
+                let name = ObjectName::of(&record);
+                let action = if live.has(&name) { ObjectAction::SetBack } else { ObjectAction::Create };
+                self.steps.push((action, prepare(&format!("{}s", name.kind), &record, live)));
+            }
+            rolled_back.push(release);
+        }
+        Ok(rolled_back)
+    }
+
+    /// An object of a copy must not end with the owner of its original, nor with a namesake.
+    fn find_owners(&mut self, object: &Value, live: &ObjectSet, is_original: bool) {
+        for owner in object.array_at("metadata/ownerReferences").iter().filter(|_| is_original) {
+            let find = |namespace| live.get(&ObjectName::new(namespace, &kind_of(owner), text(&owner["name"])));
+            if let Some(present) = find(object.namespace()).or_else(|| find("")) {
+                self.uids.insert(text(&owner["uid"]).to_owned(), present.uid().to_owned());
+            }
+        }
+    }
+
+    fn add_claim(&mut self, goal: &UndoGoal, live: &ObjectSet, claim: &mut ImportedObject, is_own: bool) {
+        let saved = &claim.original;
+        let name = ObjectName::of(saved);
+        let current = live.get(&name);
+        if current.is_some() && !is_own && goal.copied_from.is_none() {
+            if let DataWish::Before(time) = goal.data {
+                let command = format!("{} --to {time}", name.command());
+                self.notes.push(format!("{name} keeps its data, because others use it too; `{command}` takes it back"));
+            }
+            return;
+        }
+
+        let volume = ObjectName::new("", VOLUME, saved.str_at("spec/volumeName"));
+        let is_retained = current.is_none()
+            && live.get(&volume).map_or(goal.application.objects.has(&volume), |volume| is_kept_for(volume, saved));
+        if !is_retained {
+            claim.body["spec"]["volumeName"] = Value::Null;
+            remove_annotation(&mut claim.body, SELECTED_NODE);
+        }
+
+        let is_replaced = current.is_none_or(|current| current.uid() != saved.uid());
+        self.claims.push(WantedClaim {
+            key: ObjectKey::new(&name.namespace, &name.name),
+            wish: goal.data.clone(),
+            had_volume: !volume.name.is_empty() || goal.copied_from.is_some(),
+            takes_earlier_volume: name == goal.application.name
+                || is_replaced && goal.application.name.kind != NAMESPACE,
+            volume: volume.name,
+            is_retained,
+            copied_from: goal.copied_from.clone(),
+        });
+    }
+
+    /// Helm would never remove them, because the manifest of the recovered revision does not name them.
+    fn delete_additions(&mut self, goal: &UndoGoal, present: &Application) {
+        for (name, saved) in present.objects.all().filter(|(name, _)| !goal.application.objects.has(name)) {
+            let object = &saved.object;
+            let is_installed =
+                helm::release_of(object).as_ref() == Some(&present.name) && controller_of(object).is_none();
+            if !is_installed || helm::is_record(object) || object.is_deleting() {
+                continue;
+            }
+
+            let was_adopted = created(object).is_some_and(|time| time.as_second() < goal.time.as_second() - 1);
+            let may_have_data = [CLAIM, VOLUME, NAMESPACE, DEFINITION].contains(&name.kind.as_str())
+                || built_in_kind(object).is_empty()
+                || object.str_at("spec/persistentVolumeClaimRetentionPolicy/whenDeleted") == "Delete";
+            if was_adopted || may_have_data || annotation(object, "helm.sh/resource-policy") == "keep" {
+                self.notes.push(format!("{name} came with a later revision of the release, and stays"));
+            } else {
+                self.steps.push((ObjectAction::Delete, prepare(&saved.plural, object, &present.objects)));
+            }
+        }
+    }
+
+    /// Adds the workloads that must not start on the new data of the `refilled` claims, and those that an interrupted run
+    /// has stopped. While no object changes, the operations keep the pods away by themselves.
+    pub fn hold_workloads(&mut self, goal: &UndoGoal, live: &ObjectSet, refilled: &[ObjectKey]) {
+        let application = &goal.application;
+        let changes_objects = self.has_work();
+        for (name, saved) in live.all().filter(|(name, saved)| is_stoppable(name, &saved.object)) {
+            let workload = &saved.object;
+            let uses = |claim: &ObjectKey| claim.namespace == name.namespace && uses_claim(workload, &claim.name);
+            let is_member = application.objects.has(name);
+            let was_stopped =
+                !annotation(workload, STOPPED).is_empty() && (is_member || self.claims.iter().any(|it| uses(&it.key)));
+            let would_start = refilled.iter().any(uses) && switch::stop_patch_with(workload, STOPPED).is_some();
+
+            let is_later = !is_member
+                && matches!(goal.data, DataWish::Before(_))
+                && application.name.kind != CLAIM
+                && !self.has_unchanged_controller(workload);
+            if was_stopped || would_start && (changes_objects || is_later) {
+                let stays_stopped = is_later && !self.does(ObjectAction::Delete, name);
+                let action = if stays_stopped { ObjectAction::Stop } else { ObjectAction::Hold };
+                self.steps.push((action, prepare(&saved.plural, workload, live)));
+            }
+        }
+    }
+
+    fn has_unchanged_controller(&self, job: &Value) -> bool {
+        let name = |owner: &Value| ObjectName::new(job.namespace(), &kind_of(owner), text(&owner["name"]));
+        controller_of(job).is_some_and(|owner| self.does(ObjectAction::Keep, &name(owner)))
+    }
+
+    pub fn objects(&self, action: ObjectAction) -> impl Iterator<Item = &ImportedObject> {
+        self.steps.iter().filter(move |step| step.0 == action).map(|(_, object)| object)
+    }
+
+    pub fn does(&self, action: ObjectAction, name: &ObjectName) -> bool {
+        self.objects(action).any(|object| ObjectName::of(&object.body) == *name)
+    }
+
+    pub fn has_work(&self) -> bool {
+        self.steps.iter().any(|(action, _)| !matches!(action, ObjectAction::Keep | ObjectAction::Leave))
+    }
+
+    /// Whether an earlier recovery has stopped one of the workloads.
+    pub fn has_stopped_workload(&self) -> bool {
+        let mut held = self.objects(ObjectAction::Hold).chain(self.objects(ObjectAction::Stop));
+        held.any(|workload| !annotation(&workload.original, STOPPED).is_empty())
+    }
+
+    pub fn data_request(&self, id: &str, machine_is_off: bool) -> DataRequest {
+        DataRequest { id: id.to_owned(), claims: self.claims.clone(), alone: !self.covers_namespace, machine_is_off }
+    }
+
+    /// The hand-written volumes that will exist when the operations begin.
+    pub fn new_volumes(&self) -> Vec<LocalVolume> {
+        let volumes = self.objects(ObjectAction::Create).filter(|it| kind_of(&it.body) == VOLUME);
+        volumes.filter_map(|it| LocalVolume::of(apimachinery::json::from_value(&it.body).ok()?).ok()).collect()
+    }
+}
+
+/// The objects of the application that others use or manage by now.
+fn shared_now(application: &Application, present: Option<&Application>, live: &ObjectSet) -> BTreeSet<ObjectName> {
+    if application.name.kind == NAMESPACE {
+        return BTreeSet::new();
+    }
+
+    let is_member = |name: &ObjectName| application.objects.has(name) || present.is_some_and(|it| it.objects.has(name));
+    let names = live.within(application.namespace()).map(|(name, _)| name);
+    let neighbours = names.filter(|name| name.is_workload() && !name.is_short_lived() && !is_member(name));
+    let used = NeedGraph::of(live, application.namespace()).reach(neighbours.cloned().collect());
+
+    let is_shared = |name: &&ObjectName| {
+        let release = application.objects.get(name).and_then(helm::release_of);
+        let is_installed = release.as_ref() == Some(&application.name) && name.kind != CLAIM;
+        live.get(name)
+            .and_then(helm::release_of)
+            .is_some_and(|other| other != application.name && Some(other) != release)
+            || used.contains(name) && !is_installed
+    };
+    application.own.iter().filter(|name| **name != application.name).filter(is_shared).cloned().collect_tree()
+}
+
+/// An operator or a Deployment would start its workload again at once.
+fn is_stoppable(name: &ObjectName, workload: &Value) -> bool {
+    let is_free = controller_of(workload).is_none_or(|owner| built_in_kind(owner) == "CronJob");
+    name.is_workload() && name.kind != "pod" && is_free && !export::is_finished(workload) && !workload.is_deleting()
+}
+
+fn deleting(object: &Value, live: &ObjectSet) -> RecoveryError {
+    let is_user = |(name, user): &(&ObjectName, &Value)| {
+        let has_pods = user.i64_at("status/readyReplicas") > Some(0) && user.i64_at("spec/replicas") != Some(0);
+        name.is_workload() && live.returns(name) && has_pods && !user.is_deleting() && uses_claim(user, object.name())
+    };
+    match live.within(object.namespace()).find(is_user).filter(|_| kind_of(object) == CLAIM) {
+        Some((user, _)) => RecoveryError::ClaimInUse {
+            claim: ObjectKey::new(object.namespace(), object.name()),
+            user: user.to_string(),
+        },
+        None => RecoveryError::Deleting(describe(object)),
+    }
+}
+
+pub fn is_kept_for(volume: &Value, claim: &Value) -> bool {
+    let owner = &volume["spec"]["claimRef"];
+    let is_free = owner.is_null() || (owner["namespace"] == claim.namespace() && owner["name"] == claim.name());
+    let stays = volume.str_at("spec/persistentVolumeReclaimPolicy") == "Retain" || owner["uid"].is_null();
+    is_free && stays && !volume.is_deleting()
+}
+
+/// `others` have the definition of a custom resource.
+fn prepare(plural: &str, object: &Value, others: &ObjectSet) -> ImportedObject {
+    let group = group_of(object);
+    let definition = others.get(&ObjectName::new("", DEFINITION, &format!("{plural}.{group}")));
+    let has_status = definition.iter().flat_map(|one| one.array_at("spec/versions")).any(|version| {
+        object.api_version() == format!("{group}/{}", text(&version["name"]))
+            && version["subresources"]["status"].is_object()
+    });
+    let is_custom = built_in_kind(object).is_empty();
+
+    let mut body = as_written(object);
+    if is_custom && !has_status && !object["status"].is_null() {
+        body["status"] = object["status"].clone();
+    }
+    if [VOLUME, DEFINITION].contains(&kind_of(object).as_str()) {
+        remove_annotation(&mut body, OPERATION);
+        body.metadata_mut().remove("finalizers");
+    }
+    let resource = ResourceType { is_custom, has_status, ..ResourceType::built_in(object.api_version(), plural) };
+    ImportedObject { resource, original: object.clone(), body }
+}
+
+/// `current` with the contents, labels and annotations of `saved`.
+pub fn with_saved_contents(saved: &Value, current: &Value) -> Value {
+    let mut wanted = saved.clone();
+    wanted["metadata"] = current["metadata"].clone();
+    for part in ["labels", "annotations"] {
+        wanted["metadata"][part] = saved["metadata"][part].clone();
+    }
+
+    if built_in_kind(saved) == "Service" && current["spec"]["clusterIP"].is_string() {
+        for field in ["clusterIP", "clusterIPs"] {
+            wanted["spec"][field] = current["spec"][field].clone();
+        }
+    }
+    wanted
+}

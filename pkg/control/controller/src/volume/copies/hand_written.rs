@@ -1,0 +1,95 @@
+//! Finds the node and the directory of a hand-written volume, so that it gets backups, or notes why it gets none.
+
+use std::time::Duration;
+
+use client::{Api, Cached as _};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use kube::api::{ListParams, PostParams};
+use volume_api::hand_written::{self, BackupObstacle, OBSTACLE};
+use volume_api::inventory::{self, DataRole, InventoryRequest};
+use volume_api::stamp::DataVersion;
+use volume_api::volume::{LocalVolume, affinity_to};
+use volume_binding::DATA_NODE;
+use volume_plan::hand_written::backup_node;
+
+use super::VolumeCopyController;
+use crate::skeleton::SyncResult;
+
+/// No event tells of a new directory.
+const RECHECK: Duration = Duration::from_secs(60);
+
+impl VolumeCopyController {
+    /// For a volume that is no [`LocalVolume`] yet.
+    pub(super) async fn sync_adoption(&self, name: &str) -> SyncResult {
+        let Some(object) = self.volumes.get("", name) else { return Ok(None) };
+        if self.settings.backups.is_none() || hand_written::path_of(&object).is_none() {
+            return Ok(None);
+        }
+
+        let mut candidate = (*object).clone();
+        let annotations = candidate.metadata.annotations.get_or_insert_default();
+        annotations.insert(DATA_NODE.to_owned(), String::new());
+        annotations.remove(OBSTACLE);
+        let Some(volume) = LocalVolume::of(candidate).ok().filter(LocalVolume::is_bound) else { return Ok(None) };
+        let Some(claim) = self.claim_of(&volume).await? else { return Ok(None) };
+
+        // The cache has no mounts.
+        let pods: Api<Pod> = Api::namespaced(self.context.client.clone(), claim.namespace());
+        let is_used = !self.pods_by_claim.get(&volume.claim.to_string()).is_empty();
+        let pods = if is_used { pods.list(&ListParams::default()).await?.items } else { Vec::new() };
+        let is_pinned_to = |node: &Node| volume.affinity() == Some(&affinity_to(node));
+        let pinned = self.nodes.list().into_iter().find(|node| is_pinned_to(node));
+        let outcome = match backup_node(&object, &claim, &pods, pinned.as_ref().map(|node| node.name())) {
+            Ok(node) => self.with_directory(LocalVolume { node: node.to_owned(), ..volume }).await,
+            Err(obstacle) => Err(obstacle),
+        };
+
+        let mut wanted = (*object).clone();
+        match &outcome {
+            Ok(volume) => wanted = volume.to_object()?,
+            Err(why) => {
+                drop(wanted.metadata.annotations.get_or_insert_default().insert(OBSTACLE.into(), format!("{why:?}")))
+            }
+        }
+        if wanted != *object {
+            let volumes: Api<PersistentVolume> = Api::all(self.context.client.clone());
+            volumes.replace(name, &PostParams::default(), &wanted).unread().await?;
+        }
+        Ok(matches!(outcome, Err(BackupObstacle::NoDirectory | BackupObstacle::SharedDirectory)).then_some(RECHECK))
+    }
+
+    /// A node of version 0.4.0 reports none, and so never gets a job for such a volume.
+    async fn with_directory(&self, mut volume: LocalVolume) -> Result<LocalVolume, BackupObstacle> {
+        let others = self.volumes.list();
+        if others.iter().filter_map(|it| self.cached(it.name())).any(|other| other.shares_directory_with(&volume)) {
+            return Err(BackupObstacle::SharedDirectory);
+        }
+
+        let request = InventoryRequest { volumes: vec![volume.location()], with_others: false };
+        let report = inventory::read(&self.context.client, &volume.node, &request).await.unwrap_or_default();
+        let held = report.held.iter().find(|held| held.role == DataRole::Live).ok_or(BackupObstacle::NoDirectory)?;
+        volume.record.directory_born = held.born;
+        volume.record.version = Some(DataVersion::after([], &self.settings.cluster, volume.epoch()));
+        volume.record.backup.is_expected = true;
+        Ok(volume)
+    }
+
+    /// Nothing ties a `hostPath` volume without an affinity to its node. Returns the other node that its pods now run on.
+    /// The next backup there fails, because the directory is another one.
+    pub(super) fn node_after_drift(&self, volume: &LocalVolume) -> Option<String> {
+        if !volume.is_hand_written() || volume.operation().is_some() || !volume.is_confirmed_by(&self.settings.cluster)
+        {
+            return None;
+        }
+
+        let mut pods = self.pods_of(volume);
+        pods.retain(|pod| pod.phase == "Running" && !pod.is_deleting());
+        let node = &pods.first()?.node_name;
+        (*node != volume.node && pods.iter().all(|pod| pod.node_name == *node)).then(|| node.to_string())
+    }
+
+    pub(super) fn has_pods_elsewhere(&self, volume: &LocalVolume) -> bool {
+        volume.is_hand_written()
+            && self.pods_of(volume).iter().any(|it| it.node_name != volume.node && !it.is_deleting())
+    }
+}

@@ -1,0 +1,30 @@
+//! The marks that a recovery leaves until it has ended.
+
+use serde_json::Value;
+
+/// The file in the data directory of a server whose store is recovered.
+pub const JOURNAL: &str = "recovery.json";
+/// The annotation of a Namespace for the whole namespace: `ID:GOAL`.
+pub const NAMESPACE_MARK: &str = "coracle.io/recovery";
+/// The start of the annotation for one application. Its value is JSON with a `command`.
+pub const APPLICATION_MARK: &str = "recovery.coracle.io/";
+
+/// The command that goes on, if the annotation is such a mark.
+pub fn command_of(namespace: &str, key: &str, value: &str) -> Option<String> {
+    if key == NAMESPACE_MARK {
+        let (_, goal) = value.split_once(':')?;
+        return Some(format!("coracle recover -n {namespace} {goal}").trim_end().to_owned());
+    }
+
+    key.strip_prefix(APPLICATION_MARK)?;
+    let mark: Value = serde_json::from_str(value).ok()?;
+    mark["command"].as_str().filter(|command| command.starts_with("coracle recover ")).map(str::to_owned)
+}
+
+/// The command that goes on, if the [`JOURNAL`] is that of the running `cluster`.
+pub fn command_in_journal(journal: &[u8], cluster: u64) -> Option<String> {
+    let journal: Value = serde_json::from_slice(journal).ok()?;
+    let is_restored = journal["replaced"] != cluster && journal["restored"].as_u64().is_none_or(|id| id == cluster);
+    let goal = journal["goal"].as_str()?;
+    is_restored.then(|| format!("coracle recover {goal}").trim_end().to_owned())
+}

@@ -1,0 +1,130 @@
+//! The reasons why an operation does not begin.
+
+use client::ObjectKey;
+use volume_api::data_report::{choice, list_command};
+
+/// The texts name the flags of `coracle volume`. The fields of a VolumeOperation have the same names, and it needs none
+/// for `--together`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("there is no claim {0}; -n names its namespace")]
+    NoClaim(ObjectKey),
+    #[error("the claim {0} has no volume yet")]
+    NoVolume(ObjectKey),
+    #[error("the claim {0} names the volume {1}, which belongs to another claim")]
+    ForeignVolume(ObjectKey, String),
+    #[error("the volume of the claim {0} is not a directory of the provisioner {provisioner}", provisioner = volume_binding::LOCAL_PATH)]
+    NotLocal(ObjectKey),
+    #[error("{0} has a hand-written volume, which stays on {1} unless that node is lost")]
+    HandWritten(ObjectKey, String),
+    #[error("the deleted claim {0} is still getting its last backup; try again, or see `coracle status`")]
+    LastBackupPending(ObjectKey),
+    #[error("the claim {0} is being deleted; wait until it is gone")]
+    Deleting(ObjectKey),
+    #[error("--as: the claim {0} exists; choose another name")]
+    NameTaken(ObjectKey),
+    #[error("{0} is an ephemeral volume, which ends with its pod")]
+    Ephemeral(ObjectKey),
+    #[error("the operation {1} on {0} is under way; wait for it, or run `coracle volume cancel -n {namespace} {name}`", namespace = .0.namespace, name = .0.name)]
+    Busy(ObjectKey, String),
+    #[error("the volumes {0} and {1} share a directory")]
+    SharedDirectory(String, String),
+    #[error("no controller would replace the pod {0}; delete it first")]
+    BarePod(ObjectKey),
+    #[error("the pod {0} may still run on {1}; once that is surely off, give --machine-is-off")]
+    MayStillRun(ObjectKey, String),
+
+    #[error("there is no node {0}")]
+    NoNode(String),
+    #[error("node {0} is lost")]
+    NodeLost(String),
+    #[error("node {0} has not reported its volumes")]
+    NodeSilent(String),
+    #[error("node {0} runs an earlier version, which cannot do this; upgrade it first")]
+    NodeTooOld(String),
+    #[error("node {1} does not suit {0}: {2}")]
+    Misfit(ObjectKey, String, String),
+    #[error("no ready node suits {0}")]
+    NoFit(ObjectKey),
+    #[error("no other node can take the copy; add one that its class allows, or bring a lost one back")]
+    NoStandbyNode,
+    #[error("the annotation coracle.io/standby-node names no node: {0:?}")]
+    NoChosenNode(String),
+
+    #[error("the controller is still comparing {0} with the disks")]
+    Unsettled(ObjectKey),
+    #[error("node {1} of {0} is lost; if it stays off, run `coracle recover --machine-is-off`")]
+    SourceLost(ObjectKey, String),
+    #[error("node {1} of {0} is lost, and may return with newer data; if it stays off, give --machine-is-off")]
+    MayReturn(ObjectKey, String),
+    #[error(
+        "node {1} of {0} is not lost yet, and has the data; wait a few seconds if it has just failed, or use `coracle volume move`"
+    )]
+    NotLost(ObjectKey, String),
+    #[error("the data of {0} is missing on {1}; `coracle recover` takes its newest copy")]
+    Missing(ObjectKey, String),
+    #[error("{0} has two versions; {remedy}", remedy = choice(.0))]
+    Doubled(ObjectKey),
+    #[error(
+        "node {1} has an earlier directory of {0}, which may be newer than the backup; {remedy}", remedy = choice(.0)
+    )]
+    EarlierDirectory(ObjectKey, String),
+    #[error("node {node} has another volume of {claim}, {volume}, which may be newer; {}", choice(.claim))]
+    ForgottenVolume { claim: ObjectKey, node: String, volume: String },
+    #[error("node {1} has no version of {0} to choose; {remedy}", remedy = choice(.0))]
+    NoDirectory(ObjectKey, String),
+    #[error("{0} has no version {1:?} among its backups or on a node that answers; see `{list}`", list = list_command(.0))]
+    NoVersion(ObjectKey, String),
+    #[error(
+        "the pod also needs {0}, which has no version of that instant and is not on {1}; restore each claim by itself"
+    )]
+    PartnerWithoutVersion(ObjectKey, String),
+    #[error("{0} has no standby copy; `coracle recover` takes a backup")]
+    NoStandby(ObjectKey),
+    #[error(
+        "the pod also needs {0}, which has no standby copy on {1}; `coracle recover` takes the newest source of each claim"
+    )]
+    PartnerWithoutStandby(ObjectKey, String),
+    #[error(
+        "the standby copy of {0} on {1} is newer than the backup; `coracle recover` takes that, and --replace the backup"
+    )]
+    NewerStandby(ObjectKey, String),
+    #[error("the newest copy of {0} is on {1}, which is out of reach; bring that node back, or delete its Node")]
+    CopyOutOfReach(ObjectKey, String),
+
+    #[error("{0} has no backup; see `coracle backup ls`")]
+    NoBackup(ObjectKey),
+    #[error(
+        "node {1} has the data of {0}, but no backup describes the claim; create the claim without its pod, and repeat this"
+    )]
+    Undescribed(ObjectKey, String),
+    #[error("{0} has no backup up to that time; see `coracle backup ls`")]
+    NoBackupInTime(ObjectKey),
+    #[error("{0} has no such backup of a volume {1}; see `coracle backup ls`")]
+    NoBackupOfVolume(ObjectKey, String),
+    #[error("the backups of {0} cannot be read: {1}")]
+    Unreadable(ObjectKey, String),
+    #[error("{claim} has had unrelated volumes, first {} and then {}; {}, as does `coracle volume restore` with --from-volume", .volumes[0], .volumes[1], choice(.claim))]
+    SeveralVolumes { claim: ObjectKey, volumes: [String; 2] },
+    #[error("{0} began empty, and now has data, which only --replace sets aside for the backup of its earlier volume {1}; {remedy}", remedy = choice(.0))]
+    BeganBlank(ObjectKey, String),
+    #[error(
+        "the retained volume {1} has newer data of {0} than its backup; {remedy}", remedy = choice(.0)
+    )]
+    Retained(ObjectKey, String),
+    #[error(
+        "{0} has data of a later instant than the backup of {1}, and they share a pod; to take it back too, {remedy}", remedy = choice(.0)
+    )]
+    Split(ObjectKey, ObjectKey),
+    #[error(
+        "{0} has data of a later instant than the standby copy of {1}, and they share a pod; to take it back too, {remedy}", remedy = choice(.0)
+    )]
+    SplitStandby(ObjectKey, ObjectKey),
+}
+
+impl Refusal {
+    /// Whether the cause usually passes within seconds.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::NodeSilent(_) | Self::Unsettled(_) | Self::LastBackupPending(_))
+    }
+}
