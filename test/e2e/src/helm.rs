@@ -6,7 +6,6 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use crate::cluster::Cluster;
 use crate::host;
 
 /// Helm with a separate directory for its files, for one cluster.
@@ -17,11 +16,7 @@ pub struct Helm {
 }
 
 impl Helm {
-    pub fn new(cluster: &Cluster, namespace: &'static str) -> anyhow::Result<Self> {
-        Self::with_kubeconfig(cluster.kubeconfig.clone(), namespace)
-    }
-
-    pub fn with_kubeconfig(kubeconfig: PathBuf, namespace: &'static str) -> anyhow::Result<Self> {
+    pub fn new(kubeconfig: PathBuf, namespace: &'static str) -> anyhow::Result<Self> {
         let dir = host::work_dir().join("helm").join(namespace);
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir)?;

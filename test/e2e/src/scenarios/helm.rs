@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::helm::Helm;
 
 pub fn life(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let helm = Helm::new(cluster, "helm")?;
+    let helm = Helm::new(cluster.kubeconfig.clone(), "helm")?;
     helm.chart()?;
     in_namespace(cluster, "helm", |cluster| {
         let k = &cluster.kubectl;

@@ -11,7 +11,7 @@ const STARTS: &str = "-n database exec db-database-0 -- cat /var/lib/database/da
 const READY: &str = "-n database get pod db-database-0 -o 'jsonpath={.metadata.deletionTimestamp}{.status.conditions[?(@.type==\"Ready\")].status}'";
 
 pub fn database(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let helm = Helm::new(cluster, "database")?;
+    let helm = Helm::new(cluster.kubeconfig.clone(), "database")?;
     let chart = host::repository().join("test/e2e/charts/database");
     in_namespace(cluster, "database", |cluster| {
         helm.run(&format!("install db {} --wait --timeout 90s", chart.display()))?;

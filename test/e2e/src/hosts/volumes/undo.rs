@@ -153,7 +153,7 @@ pub fn one_application() -> anyhow::Result<()> {
 
 fn release(shop: &Shop<'_>) -> anyhow::Result<()> {
     const NEIGHBOUR: &str = "-n helm get pods -l app=orders -o name";
-    let helm = Helm::with_kubeconfig(shop.server.kubeconfig_at(&shop.server.address)?, shop.namespace)?;
+    let helm = Helm::new(shop.server.kubeconfig_at(&shop.server.address)?, shop.namespace)?;
     helm.write_chart("wiki", &(manifest("{{ .Release.Namespace }}", "wiki", "{{ .Values.migration }}") + ROLE))?;
     helm.run("install wiki ./wiki --set migration=true")?;
     shop.deploy("orders", "true")?;
