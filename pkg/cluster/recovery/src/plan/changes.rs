@@ -20,6 +20,8 @@ use super::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, RELEASE
 const EDIT_GAP: SignedDuration = SignedDuration::from_secs(10);
 /// kubectl waits for each object, and pods take half a minute to end.
 const REMOVAL_GAP: SignedDuration = SignedDuration::from_secs(90);
+/// An older deletion may have been meant, so it returns only by its name.
+const MISTAKE_AGE_MAX: SignedDuration = SignedDuration::from_mins(15);
 const CHANGES_OF_ONE_MAX: usize = 5;
 const CHANGES_MAX: usize = 1000;
 
@@ -307,8 +309,8 @@ impl ChangeHistory {
         open
     }
 
-    /// The release or workload whose deletion is the last thing that has happened to any of them, if it is still gone.
-    /// One from before the last recovery of the namespace was not the mistake.
+    /// The release or workload whose deletion is the last thing that has happened to any of them, if it is still gone, and
+    /// was surely there minutes ago. One from before the last recovery of the namespace was not the mistake.
     pub fn last_deletion(&self) -> Option<&ApplicationChange> {
         let is_application = |it: &&ApplicationChange| it.before.name.kind == RELEASE || it.before.name.is_workload();
         let mut all = self.changes.iter().rev().filter(is_application);
@@ -316,7 +318,16 @@ impl ChangeHistory {
         let namespace = self.objects.get(&ObjectName::new("", NAMESPACE, &last.before.name.namespace))?;
         let recovered: u64 = annotation(namespace, RECOVERED).parse().unwrap_or(0);
         let is_alone = all.next().is_none_or(|other| other.state != last.state);
-        (is_alone && last.state.revision >= recovered).then_some(last)
+        let is_recent = self.reached.time.duration_since(last.time).abs() <= MISTAKE_AGE_MAX;
+
+        let is_successor = |(name, object): (&ObjectName, &Value)| {
+            name.is_workload()
+                && !name.is_short_lived()
+                && controller_of(object).is_none()
+                && created(object).is_some_and(|time| time > last.time)
+        };
+        let has_successor = self.objects.within(&last.before.name.namespace).any(is_successor);
+        (is_alone && is_recent && !has_successor && last.state.revision >= recovered).then_some(last)
     }
 }
 

@@ -326,3 +326,25 @@ fn an_application_shares_nothing_with_itself() {
     shop.write(claim);
     assert_eq!(shop.plan(&shop.goal("release/wiki"), &[]).claims.len(), 1);
 }
+
+#[test]
+fn only_a_deletion_of_the_last_minutes_returns_unnamed() {
+    let mut shop = Shop::new();
+    shop.delete("sts/orders");
+    shop.pass(800);
+    assert!(shop.history.last_deletion().is_some());
+    shop.pass(200);
+    assert!(shop.history.last_deletion().is_none());
+
+    // Between two snapshots, it may have any age.
+    let mut shop = Shop::new();
+    shop.now += 3600;
+    shop.delete("sts/orders");
+    assert!(shop.history.last_deletion().is_none());
+
+    let mut shop = Shop::new();
+    shop.delete("sts/orders");
+    shop.create(json!({"kind": "Deployment", "name": "successor"}));
+    shop.patch("deployment/successor", &json!({"metadata": {"creationTimestamp": at(1001).to_string()}}));
+    assert!(shop.history.last_deletion().is_none());
+}
