@@ -54,7 +54,8 @@ fn section(text: &mut String, command: &Command, parent: &str, level: usize) {
     // A subcommand inherits the global flags, which the table of its parent has.
     let is_listed = |arg: &&Arg| {
         let is_inherited = level > 2 && arg.is_global_set();
-        !is_inherited && !arg.is_hide_set() && !matches!(arg.get_id().as_str(), "help" | "version")
+        let is_of_clap = matches!(arg.get_id().as_str(), "help" | "version") && !arg.get_action().takes_values();
+        !is_inherited && !arg.is_hide_set() && !is_of_clap
     };
     let mut tables: Vec<(Option<&str>, Vec<&Arg>)> = Vec::new();
     for arg in command.get_arguments().filter(is_listed) {

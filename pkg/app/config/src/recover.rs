@@ -43,7 +43,8 @@ pub struct RecoverOptions {
     /// Namespace of the application. Without one, bring back this namespace while the cluster keeps running
     #[arg(long, short = 'n', value_name = "NAME", value_parser = parse_namespace)]
     pub namespace: Option<String>,
-    /// Take this version of a claim, undo this change of an application, or take this one of two clusters in the bucket
+    /// Take this version of a claim, undo this change of an application, or take this one of two clusters in the bucket.
+    /// `current` gives up an unfinished recovery
     #[arg(long, value_name = "ID", conflicts_with = "line")]
     pub version: Option<String>,
     /// Make a copy of the application in this namespace, and leave the original alone

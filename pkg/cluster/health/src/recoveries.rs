@@ -22,7 +22,7 @@ pub(crate) async fn unfinished_in_namespaces(client: &Client) -> kube::Result<Ve
         let name = namespace.metadata.name.unwrap_or_default();
         for (key, value) in namespace.metadata.annotations.unwrap_or_default() {
             if let Some(command) = unfinished::command_of(&name, &key, &value) {
-                let way_out = format!("`coracle kubectl annotate namespace {name} {key}-`");
+                let way_out = format!("`{}`", unfinished::way_out(Some(&name)));
                 problems.push(unfinished_recovery(&format!("namespace/{name}"), &command, &way_out));
             }
         }

@@ -3,7 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use backup_coverage::unfinished::way_out;
 use client::ObjectKey;
+
+use crate::plan::objects::ObjectName;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
@@ -56,6 +59,8 @@ pub enum RecoveryError {
     ClaimInUse { claim: ObjectKey, user: String },
     #[error("the {0} exists; choose another namespace")]
     Occupied(String),
+    #[error("an operator makes {name} from {owner}; `{}` takes both back", .owner.command())]
+    Operated { name: String, owner: ObjectName },
     #[error("a record of Helm for {0} cannot be read")]
     HelmRecord(String),
 
@@ -67,13 +72,19 @@ pub enum RecoveryError {
     OtherData(Vec<String>),
     #[error("some objects have not returned:\n{}", .0.join("\n"))]
     Incomplete(Vec<String>),
+    #[error(
+        "something has applied a later version of {0} again, so its pods still wait; suspend Flux, Argo CD or its operator"
+    )]
+    AppliedAgain(String),
+    #[error("{0} came later and would start on the restored data, so the pods still wait; stop or delete it")]
+    LaterWorkload(String),
     #[error("interrupted")]
     Interrupted,
 
-    #[error("`coracle recover {goal}` has not finished; repeat it, or remove {} to give it up", .journal.display())]
-    OtherUnfinished { goal: String, journal: PathBuf },
-    #[error("`{0}` has not finished; repeat it, or choose another goal with --to TIME")]
-    OtherUndo(String),
+    #[error("`coracle recover {0}` has not finished; repeat it, or give it up with `{way}`", way = way_out(None))]
+    OtherUnfinished(String),
+    #[error("`{command}` has not finished; repeat it, or give it up with `{}`", way_out(Some(.namespace.as_str())))]
+    OtherUndo { namespace: String, command: String },
     #[error("--kubeconfig names another server")]
     OtherServer,
     #[error("the state has no token")]

@@ -12,10 +12,13 @@ mod context;
 pub mod effects;
 mod error;
 pub mod facts;
+mod give_up;
 mod mark;
 pub mod plan;
 mod undo;
 
 pub use context::{RecoveryContext, RecoveryObserver, RunningCluster};
 pub use error::RecoveryError;
+pub use give_up::GiveUp;
+pub use mark::UnfinishedRecovery;
 pub use undo::{Undo, UndoOrigin, UndoRequest};

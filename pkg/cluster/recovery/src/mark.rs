@@ -8,17 +8,33 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::plan::data::DataWish;
-use crate::plan::objects::{ObjectName, annotation};
+use crate::plan::objects::{NAMESPACE, ObjectName, ObjectSet, annotation};
 
 /// The ID and the goal of the recovery of a whole namespace.
 pub fn of_namespace(namespace: &Value) -> Option<(&str, &str)> {
     annotation(namespace, NAMESPACE_MARK).split_once(':')
 }
 
-/// The command of an unfinished recovery in the namespace, other than that with the annotation `own`.
-pub fn other_command(namespace: &Value, own: &str) -> Option<String> {
-    let mut others = namespace.annotations()?.iter().filter(|(key, _)| *key != own);
-    others.find_map(|(key, value)| command_of(namespace.name(), key, value.as_str()?))
+/// A recovery of a namespace, or of one of its applications.
+#[derive(Clone)]
+pub struct UnfinishedRecovery {
+    /// Of its annotation.
+    pub key: String,
+    pub id: String,
+    pub command: String,
+}
+
+pub fn all_in(live: &ObjectSet, namespace: &str) -> Vec<UnfinishedRecovery> {
+    let Some(object) = live.get(&ObjectName::new("", NAMESPACE, namespace)) else { return Vec::new() };
+    let read = |(key, value): (&String, &Value)| {
+        let command = command_of(namespace, key, value.as_str()?)?;
+        let id = match key.as_str() {
+            NAMESPACE_MARK => of_namespace(object)?.0.to_owned(),
+            _ => serde_json::from_str::<ApplicationMark>(value.as_str()?).map(|mark| mark.id).unwrap_or_default(),
+        };
+        Some(UnfinishedRecovery { key: key.clone(), id, command })
+    };
+    object.annotations().into_iter().flatten().filter_map(read).collect()
 }
 
 /// Keeps the choices of the first run, whose own writes would otherwise be the application's last change.

@@ -11,9 +11,11 @@ use futures::future::LocalBoxFuture;
 use import::ResourceType;
 use jiff::Timestamp;
 use serde_json::Value;
+use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::DataSource;
 
 use crate::context::{Patience, RecoveryContext, RunningCluster};
+use crate::effects::hold;
 use crate::effects::objects::{PlanWriter, mark_namespace};
 use crate::error::RecoveryError;
 use crate::facts::objects::StateReader;
@@ -24,7 +26,8 @@ use crate::plan::application::{Application, anchor};
 use crate::plan::changes::{ChangeHistory, ChangeScope, StatePoint};
 use crate::plan::data::{DataPlan, DataWish, id_at};
 use crate::plan::goal::UndoGoal;
-use crate::plan::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, shell_word};
+use crate::plan::hold::volumes_in;
+use crate::plan::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, operator_of, shell_word};
 use crate::plan::writes::WritePlan;
 
 /// The time for the pods of a deleted application to end, and for its claims to follow.
@@ -86,8 +89,12 @@ pub struct Undo {
     pub gaps: Vec<CoverageGap>,
     /// An earlier run has begun it.
     pub is_resumed: bool,
+    /// The command of another recovery in the namespace.
+    pub other_unfinished: Option<String>,
     /// The annotation of the namespace while it runs.
     mark: (String, String),
+    /// The volumes that a recovery with another goal has held, and that no unfinished one needs.
+    left_held: Vec<LocalVolume>,
 }
 
 /// A goal, with the point of its state if that is a saved one.
@@ -112,7 +119,8 @@ impl Undo {
             }
             let earlier = match present.and_then(mark::of_namespace) {
                 Some((_, other)) if other.contains("--to ") && moment.is_none() => {
-                    return Err(RecoveryError::OtherUndo(format!("{} {other}", full_name.command())));
+                    let command = format!("{} {other}", full_name.command());
+                    return Err(RecoveryError::OtherUndo { namespace: name.to_owned(), command });
                 }
                 earlier => earlier.filter(|(_, goal)| *goal == words),
             };
@@ -150,12 +158,17 @@ impl Undo {
     ) -> LocalBoxFuture<'a, Result<Self, RecoveryError>> {
         Box::pin(async move {
             let mut planner = UndoPlanner::new(context, running).await?;
+            let owner = planner.live.get(&request.name).and_then(operator_of).filter(|it| planner.live.has(it));
+            if let (Some(owner), true) = (owner, request.name.is_workload() && request.into.is_none()) {
+                return Err(RecoveryError::Operated { name: request.name.to_string(), owner });
+            }
+
             let command = request.command();
             let target = ObjectName::new("", NAMESPACE, request.into.as_ref().unwrap_or(&request.name.namespace));
             let earlier = planner.live.get(&target).and_then(|it| ApplicationMark::read(it, &request.name));
             let earlier = match earlier {
                 Some(other) if other.command != command && command == request.name.command() => {
-                    return Err(RecoveryError::OtherUndo(other.command));
+                    return Err(RecoveryError::OtherUndo { namespace: target.name, command: other.command });
                 }
                 earlier => earlier.filter(|mark| mark.command == command),
             };
@@ -196,14 +209,19 @@ impl Undo {
             let namespace = self.goal.application.namespace();
             let (key, value) = &self.mark;
             // An operation alone is either completed or rolled back, also without this process.
-            if self.objects.has_work() || self.objects.covers_namespace || self.goal.copied_from.is_some() {
+            let plan = &self.objects;
+            if plan.has_work() || !plan.held.is_empty() || plan.covers_namespace || self.goal.copied_from.is_some() {
                 mark_namespace(&running.api, namespace, key, Some(value)).await?;
             }
 
-            let mut writer = PlanWriter::new(&running.api, &self.objects);
+            let mut writer = PlanWriter::new(&running.api, plan);
+            hold::set(&running.client, &plan.held, true).await?;
             writer.before_data(&self.data).await?;
             crate::effects::data::run(context, &running.client, &self.data).await?;
             writer.after_data(self.is_resumed).await?;
+            hold::end(context, running, &self.goal, plan).await?;
+            writer.start().await?;
+            hold::set(&running.client, &self.left_held, false).await?;
 
             self.note_recovery(context, running).await?;
             Ok(mark_namespace(&running.api, namespace, key, None).await?)
@@ -333,17 +351,28 @@ impl<'a> UndoPlanner<'a> {
         mark: (String, String),
     ) -> Result<Undo, RecoveryError> {
         // Only the recovery that has stopped a workload knows in which form it may start.
-        let namespace = self.live.get(&ObjectName::new("", NAMESPACE, goal.application.namespace()));
-        if let Some(other) = namespace.and_then(|it| mark::other_command(it, &mark.0))
-            && objects.has_stopped_workload()
-            && !is_resumed
-        {
-            return Err(RecoveryError::OtherUndo(other));
+        let namespace = goal.application.namespace();
+        let other = mark::all_in(&self.live, namespace).into_iter().find(|it| it.key != mark.0).map(|it| it.command);
+        if let (Some(other), true) = (&other, objects.is_held_already() && !is_resumed) {
+            return Err(RecoveryError::OtherUndo { namespace: namespace.to_owned(), command: other.clone() });
         }
+        let mut left_held = volumes_in(&self.live, namespace);
+        left_held.retain(|volume| volume.record.awaits_objects && other.is_none());
 
         let ran =
             if goal.application.name.kind == CLAIM { self.live.users_of(&data.refilled()) } else { goal.running() };
-        Ok(Undo { gaps: goal.gaps(), ran, goal, origin, objects, data, is_resumed, mark })
+        Ok(Undo {
+            gaps: goal.gaps(),
+            ran,
+            goal,
+            origin,
+            objects,
+            data,
+            is_resumed,
+            other_unfinished: other,
+            mark,
+            left_held,
+        })
     }
 
     async fn plan_objects(&mut self, goal: &UndoGoal) -> Result<WritePlan, RecoveryError> {

@@ -9,6 +9,14 @@ pub const NAMESPACE_MARK: &str = "coracle.io/recovery";
 /// The start of the annotation for one application. Its value is JSON with a `command`.
 pub const APPLICATION_MARK: &str = "recovery.coracle.io/";
 
+/// The value of `--version` that keeps all as it is.
+pub const CURRENT: &str = "current";
+
+/// The command that gives up the recoveries in a namespace, or that of the cluster.
+pub fn way_out(namespace: Option<&str>) -> String {
+    format!("coracle recover {}--version {CURRENT}", namespace.map(|name| format!("-n {name} ")).unwrap_or_default())
+}
+
 /// The command that goes on, if the annotation is such a mark.
 pub fn command_of(namespace: &str, key: &str, value: &str) -> Option<String> {
     if key == NAMESPACE_MARK {

@@ -8,6 +8,10 @@ use crate::volume::LocalVolume;
 pub enum MountRefusal {
     #[error("the volume waits for the data of its backup")]
     AwaitsRestore,
+    #[error(
+        "the volume waits for the end of a recovery; repeat its command, or give it up with `coracle recover -n {0} --version current`"
+    )]
+    AwaitsObjects(String),
     #[error("the volume waits until its directory is put back after a failed operation")]
     AwaitsPutBack,
     #[error("path {0:?} does not exist, or is no directory; see `coracle volume ls`")]
@@ -38,6 +42,8 @@ pub fn check_hand_written(volume: &LocalVolume, cluster: Option<&str>) -> Result
     let record = &volume.record;
     if volume.operation().is_some() && (volume.is_closed() || record.fault.is_some()) {
         Err(MountRefusal::AwaitsRestore)
+    } else if record.awaits_objects {
+        Err(MountRefusal::AwaitsObjects(volume.claim.namespace.to_string()))
     } else if record.put_back.is_some() {
         Err(MountRefusal::AwaitsPutBack)
     } else if !record.is_excluded && cluster.is_some_and(|cluster| !volume.is_confirmed_by(cluster)) {
@@ -57,6 +63,9 @@ pub fn check_new_mount(
     let record = &volume.record;
     if record.beginning == Beginning::AwaitsRestore {
         return Err(MountRefusal::AwaitsRestore);
+    }
+    if record.awaits_objects {
+        return Err(MountRefusal::AwaitsObjects(volume.claim.namespace.to_string()));
     }
     if record.put_back.is_some() {
         return Err(MountRefusal::AwaitsPutBack);
@@ -105,6 +114,7 @@ mod tests {
             (second(), directory(None, false), "a", Some("c"), "Ok"),
             (json!({}), directory(None, true), "a", Some("c"), "Ok"),
             (json!({"fault": "Missing"}), stamped("c", 2), "a", Some("c"), "FoundMissing"),
+            (json!({"awaitsObjects": true}), stamped("c", 2), "a", Some("c"), "AwaitsObjects"),
             (json!({"putBack": "1"}), stamped("c", 2), "a", Some("c"), "AwaitsPutBack"),
             (json!({"beginning": "AwaitsRestore"}), None, "a", Some("c"), "AwaitsRestore"),
         ] {

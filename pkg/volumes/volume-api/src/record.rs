@@ -91,6 +91,9 @@ pub struct VolumeRecord {
     pub follows_pod: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub granted: Option<GrantedBackup>,
+    /// `coracle recover` keeps new pods away until the application has its objects too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub awaits_objects: bool,
 }
 
 /// A backup of another namespace that may fill a new volume. Only those who may write PersistentVolumes can grant it.

@@ -1,6 +1,7 @@
 //! `coracle recover`: turns the flags into a request for the crate `recovery`, prints its plan, and asks.
 
 mod cluster;
+mod give_up;
 mod report;
 mod request;
 mod running;
@@ -25,7 +26,13 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
         }
         if let Some(name) = &options.namespace {
             let running = running.context("--namespace needs a running cluster")?;
+            if request.gives_up() {
+                return give_up::in_namespace(&request, &running, name).await;
+            }
             return running::namespace(&request, &running, name).await;
+        }
+        if request.gives_up() {
+            return give_up::of_cluster(&request);
         }
 
         if options.rehearsal {

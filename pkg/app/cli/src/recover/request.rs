@@ -11,6 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 use backup::Archive;
 use backup::keeper::snapshot_directory;
 use backup::replay::MissingHistory;
+use backup_coverage::unfinished::CURRENT;
 use clap::error::ErrorKind;
 use client::raw;
 use config::joining::AdminOptions;
@@ -40,6 +41,13 @@ pub struct RecoveryRequest {
 /// Takes the application out of the options, and checks the flags that depend on it.
 fn take_application(options: &mut RecoverOptions) -> Result<Option<ObjectName>, &'static str> {
     let source = &mut options.source;
+    if options.version.as_deref() == Some(CURRENT) {
+        if source.file.is_some() || source.to.is_some() || options.into.is_some() || options.rehearsal {
+            return Err("--version current takes only a namespace, as in: coracle recover -n shop --version current");
+        }
+        return Ok(None);
+    }
+
     let word = source.file.as_ref().filter(|path| !path.exists() || path.is_dir()).and_then(|path| path.to_str());
     let application = word.and_then(|word| ObjectName::parse(options.namespace.as_deref(), word));
     if application.is_some() {
@@ -111,6 +119,10 @@ impl RecoveryRequest {
                 .map(|line| format!("--{} {line}", if self.options.version.is_some() { "version" } else { "line" })),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join(" ")
+    }
+
+    pub fn gives_up(&self) -> bool {
+        self.options.version.as_deref() == Some(CURRENT)
     }
 
     /// Whether the command only chooses this cluster among those of the bucket.
@@ -186,7 +198,7 @@ impl RecoveryRequest {
 
         if !self.options.yes {
             ensure!(std::io::stdin().is_terminal(), "nothing was changed: without a terminal, only --yes confirms");
-            ensure!(crate::ask("Recover?"), "nothing was changed");
+            ensure!(crate::ask(if self.gives_up() { "Give up?" } else { "Recover?" }), "nothing was changed");
         }
         Ok(true)
     }

@@ -1,6 +1,7 @@
 //! The recoveries that keep the store: of an application, of a namespace, and of missing data.
 
 use anyhow::{Context as _, anyhow, bail};
+use backup_coverage::unfinished::way_out;
 use config::volumes::BackupPlaceOptions;
 use jiff::Timestamp;
 use offsite::lines::LineId;
@@ -92,6 +93,9 @@ pub async fn namespace(request: &RecoveryRequest, running: &RunningCluster, name
     };
     if !undo.has_work() && undo.data.refusals.is_empty() {
         if names_a_state || !undo_last_deletion(request, running, name).await? {
+            if let Some(command) = undo.other_unfinished {
+                bail!(RecoveryError::OtherUndo { namespace: name.to_owned(), command });
+            }
             report::print_undo(&undo);
             println!("Nothing of that state is missing.");
         }
@@ -133,7 +137,9 @@ async fn ask_and_undo(request: &RecoveryRequest, running: &RunningCluster, undo:
 
     report::until_interrupted(async {
         let outcome = undo.run(&request.context, running).await;
-        outcome.context("the recovery is not complete, and the same command goes on from here")?;
+        let way_out = way_out(Some(undo.goal.application.namespace()));
+        outcome
+            .context(format!("the recovery is not complete (the same command goes on, and `{way_out}` gives it up)"))?;
         println!("The recovery is complete.");
         report_workloads(&running.client, &undo.ran).await.map(drop)
     })

@@ -42,6 +42,14 @@ fn failed(data_dir: &Path) -> impl Fn(io::Error) -> RecoveryError {
 impl RecoveryJournal {
     /// The journal of an earlier run with the same goal, if that has restored the store.
     pub fn unfinished(data_dir: &Path, goal: &str) -> Result<Option<Self>, RecoveryError> {
+        match Self::read(data_dir)? {
+            Some(other) if goal.is_empty() && !other.goal.is_empty() => Err(RecoveryError::OtherUnfinished(other.goal)),
+            journal => Ok(journal.filter(|journal| journal.goal == goal)),
+        }
+    }
+
+    /// The same, for any goal.
+    pub fn read(data_dir: &Path) -> Result<Option<Self>, RecoveryError> {
         let text = match std::fs::read(path(data_dir)) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => return Ok(None),
             text => text.map_err(failed(data_dir))?,
@@ -53,10 +61,7 @@ impl RecoveryJournal {
         if journal.replaced == Some(cluster) || journal.restored.is_some_and(|restored| restored != cluster) {
             return Ok(None);
         }
-        if goal.is_empty() && !journal.goal.is_empty() {
-            return Err(RecoveryError::OtherUnfinished { goal: journal.goal, journal: path(data_dir) });
-        }
-        Ok((journal.goal == goal).then_some(Self { restored: Some(cluster), ..journal }))
+        Ok(Some(Self { restored: Some(cluster), ..journal }))
     }
 
     pub fn save(&self, data_dir: &Path) -> Result<(), RecoveryError> {

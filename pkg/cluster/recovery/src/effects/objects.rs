@@ -1,7 +1,8 @@
 //! Writes the objects of a plan, some before the data returns and the rest after it.
 //!
-//! A held workload stays stopped until the write that gives it its old form, and a missing one is created last. So an
-//! interruption at any point starts no pod with the wrong objects or the wrong data.
+//! A stopped workload stays so until the write that gives it its old form, and a missing one is created last. The pods of
+//! all others wait for their [held](super::hold) volumes. So an interruption at any point starts no pod with the wrong
+//! objects or the wrong data.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use serde_json::Value;
 
 use crate::error::RecoveryError;
 use crate::plan::data::DataPlan;
+use crate::plan::hold::is_switched;
 use crate::plan::objects::{CLAIM, ObjectName, STOPPED, kind_of, remove_annotation};
 use crate::plan::writes::ObjectAction::{Create, Delete, Hold, Keep, Leave, SetBack, Stop};
 use crate::plan::writes::{WritePlan, is_kept_for, with_saved_contents};
@@ -74,23 +76,21 @@ impl<'a> PlanWriter<'a> {
         self.create(CreationStage::BeforeData).await?;
         self.check()?;
 
-        let held = Vec::from_iter(plan.objects(Hold).chain(plan.objects(Stop)));
+        let held = Vec::from_iter(plan.objects(Hold).chain(plan.objects(Stop)).filter(|it| is_switched(&it.original)));
         for workload in &held {
             self.switch(workload, &|current| switch::stop_patch_with(current, STOPPED)).await?;
         }
         for workload in held {
-            self.wait_until_stopped(&workload.original).await?;
+            self.wait_until_stopped(workload).await?;
         }
 
-        // An operator's workloads cannot be held, so they must have their old form when the data arrives.
+        // The API may refuse these, as it does for an immutable ConfigMap. Then the data stays as it is.
         self.set_back(&|object| stage(object) == CreationStage::NeededByPods).await?;
-        self.check()?;
-        self.set_back(&is_of_operator).await?;
         self.check()?;
         self.create_targets(data).await
     }
 
-    /// `is_resumed`: an operation of an earlier run may have created the claims.
+    /// All that must be there before a pod starts. `is_resumed`: an operation of an earlier run may have created the claims.
     pub async fn after_data(&mut self, is_resumed: bool) -> Result<(), RecoveryError> {
         let plan = self.plan;
         let claims = plan.objects(Create).chain(plan.objects(Keep).filter(|_| is_resumed));
@@ -104,6 +104,17 @@ impl<'a> PlanWriter<'a> {
         self.create(CreationStage::NeededByPods).await?;
         self.check()?;
 
+        // Without the annotation, no later recovery starts it.
+        for workload in plan.objects(Stop) {
+            self.switch(workload, &|_| Some(json!({"metadata": {"annotations": {STOPPED: null}}}))).await?;
+        }
+        // The custom resources come first, or their operators would undo the rest.
+        self.set_back(&|object| object.resource.is_custom).await?;
+        self.set_back(&|object| !object.resource.is_custom && is_of_operator(object)).await?;
+        if !plan.held.is_empty() {
+            self.check()?;
+        }
+
         for object in plan.objects(Delete) {
             let options = json!({"propagationPolicy": "Background", "preconditions": {"uid": object.original.uid()}});
             accept(404, self.cluster.send("DELETE", &object.path(), &options).await)?;
@@ -111,8 +122,11 @@ impl<'a> PlanWriter<'a> {
         let is_passive =
             |it: &ImportedObject| !matches!(stage(it), CreationStage::NeededByPods | CreationStage::WithPods);
         self.set_back(&is_passive).await?;
-        self.create(CreationStage::BeforePods).await?;
+        Ok(self.create(CreationStage::BeforePods).await?)
+    }
 
+    /// The workloads, and the objects that could refuse them.
+    pub async fn start(&mut self) -> Result<(), RecoveryError> {
         self.start_workloads().await?;
         self.create(CreationStage::WithPods).await?;
         // A webhook whose pod is just starting would refuse these writes.
@@ -144,11 +158,6 @@ impl<'a> PlanWriter<'a> {
             if !self.plan.does(SetBack, &name) && !self.plan.does(Delete, &name) {
                 self.switch(workload, &|current| switch::start_patch_with(current, STOPPED)).await?;
             }
-        }
-
-        // Without the annotation, no later recovery starts it.
-        for workload in self.plan.objects(Stop) {
-            self.switch(workload, &|_| Some(json!({"metadata": {"annotations": {STOPPED: null}}}))).await?;
         }
         Ok(())
     }
@@ -213,19 +222,23 @@ impl<'a> PlanWriter<'a> {
     }
 
     /// The operations wait for the pods that are ending. Those of a lost node never end, and hold up their StatefulSet.
-    async fn wait_until_stopped(&self, workload: &Value) -> Result<(), ImportError> {
+    async fn wait_until_stopped(&self, stopped: &ImportedObject) -> Result<(), ImportError> {
+        let workload = &stopped.original;
         let pods = ResourceType::built_in("v1", "pods").collection(workload.namespace());
         wait_for(STOP_LIMIT, async || {
+            // If somebody has started it again, the hold of its volumes has to do.
+            let current = self.cluster.find(&stopped.path()).await?;
+            if current.is_some_and(|current| switch::stop_patch_with(&current, STOPPED).is_some()) {
+                return Ok(Awaited::Ready(()));
+            }
+
             let mut all = self.cluster.list(&pods).await?;
             all.retain(|pod| workloads::is_pod_of(pod, workload) && !export::is_finished(pod));
             // The first deletion shows that the controller has seen the change, and creates no more pods.
             let is_seen = workload.kind() == "StatefulSet" && all.iter().any(Value::is_deleting);
             let is_left = |pod: &&Value| !(pod.is_deleting() || is_seen && pod.str_at("status/phase") == "Running");
             Ok(match all.iter().find(is_left) {
-                Some(pod) => Awaited::Pending(format!(
-                    "the {} still runs; does a tool such as Flux start it again?",
-                    describe(pod)
-                )),
+                Some(pod) => Awaited::Pending(format!("the {} still runs", describe(pod))),
                 None => Awaited::Ready(()),
             })
         })
@@ -254,7 +267,7 @@ fn is_of_operator(object: &ImportedObject) -> bool {
 }
 
 /// `code` is the answer that an earlier run has done it.
-fn accept(code: u16, outcome: Result<Value, ImportError>) -> Result<(), ImportError> {
+pub(super) fn accept(code: u16, outcome: Result<Value, ImportError>) -> Result<(), ImportError> {
     match outcome {
         Err(error) if error.code() != Some(code) => Err(error),
         _ => Ok(()),

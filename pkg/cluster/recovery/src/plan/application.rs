@@ -10,7 +10,7 @@ use sorting::CollectTree as _;
 
 use super::helm;
 use super::needs::NeedGraph;
-use super::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, RELEASE, annotation, substance};
+use super::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, RELEASE, annotation, operator_of, substance};
 
 #[derive(Clone, Debug)]
 pub struct Application {
@@ -89,8 +89,8 @@ impl Application {
                 _ if roots.contains(member) => true,
                 _ if member.namespace.is_empty() || shared.contains(member) => false,
                 _ if helm::release_of(object).is_some_and(|other| Some(other) != release) => false,
-                // Helm does not install the claims of a StatefulSet.
-                RELEASE => member.kind == CLAIM,
+                // Helm installs neither the claims of a StatefulSet nor the workloads of an operator.
+                RELEASE => member.kind == CLAIM || member.is_workload() && operator_of(object).is_some(),
                 _ => !has_life_of_its_own(member, object),
             }
         };
@@ -113,7 +113,8 @@ impl Application {
         for (name, saved) in self.objects.all().filter(|(name, _)| !name.is_short_lived()) {
             let object = &saved.object;
             digest.update(object.uid());
-            if !self.own.contains(name) || !name.can_be_set_back() || helm::is_record(object) {
+            let is_written_by_others = helm::is_record(object) || *name != self.name && operator_of(object).is_some();
+            if !self.own.contains(name) || !name.can_be_set_back() || is_written_by_others {
                 continue;
             }
 

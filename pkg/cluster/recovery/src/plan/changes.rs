@@ -15,11 +15,16 @@ use super::application::{Application, anchor};
 use super::data::DataWish;
 use super::goal::UndoGoal;
 use super::helm;
-use super::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, RELEASE, annotation, created, substance};
+use super::objects::{
+    CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, RELEASE, annotation, created, has_same_pods, operator_of,
+    substance,
+};
 
 const EDIT_GAP: SignedDuration = SignedDuration::from_secs(10);
 /// kubectl waits for each object, and pods take half a minute to end.
 const REMOVAL_GAP: SignedDuration = SignedDuration::from_secs(90);
+/// The time in which an operator answers the change of a custom resource.
+const OPERATOR_GAP: SignedDuration = SignedDuration::from_mins(10);
 /// An older deletion may have been meant, so it returns only by its name.
 const MISTAKE_AGE_MAX: SignedDuration = SignedDuration::from_mins(15);
 const CHANGES_OF_ONE_MAX: usize = 5;
@@ -112,6 +117,11 @@ impl ChangeHistory {
             }
         }
 
+        let is_rolled = |(name, new): &&ObjectUpdate| {
+            let forms = self.objects.get(name).zip(new.as_ref()).filter(|_| name.is_workload());
+            forms.is_some_and(|(old, new)| operator_of(old).is_some() && !has_same_pods(old, &new.object))
+        };
+        let rolled = Vec::from_iter(updates.iter().filter(is_rolled).map(|(name, _)| name.clone()));
         let find = |(name, touched)| Some((Application::find(&self.objects, &name)?, touched));
         let before: Vec<_> = touched.into_iter().filter_map(find).collect();
         for (name, new) in updates {
@@ -124,8 +134,21 @@ impl ChangeHistory {
         for (application, touched) in before {
             self.record(self.describe(application, touched, point.time));
         }
+        for workload in rolled {
+            self.note_operators_upgrade(&workload, point.time);
+        }
         self.since.get_or_insert(point.time);
         self.reached = point;
+    }
+
+    /// The edit of a custom resource was an upgrade if its operator then gives a workload other pods.
+    fn note_operators_upgrade(&mut self, workload: &ObjectName, now: Timestamp) {
+        if let Some(last) = self.changes.iter_mut().rfind(|change| change.before.own.contains(workload))
+            && last.touched.iter().any(|name| name.kind.contains('.'))
+            && now.duration_since(last.ended) <= OPERATOR_GAP
+        {
+            last.kind = last.kind.max(ChangeKind::Upgraded);
+        }
     }
 
     /// Whether a person may want to undo this update.
@@ -196,9 +219,7 @@ impl ChangeHistory {
         let is_gone =
             |name: &ObjectName| before.objects.get(name).is_some_and(|old| is_removed(old, self.objects.get(name)));
         let is_upgraded = |name: &ObjectName| match (before.objects.get(name), self.objects.get(name)) {
-            (Some(old), Some(new)) => {
-                name.is_workload() && import::pod_spec(&substance(old)) != import::pod_spec(&substance(new))
-            }
+            (Some(old), Some(new)) => name.is_workload() && !has_same_pods(old, new),
             (None, new) => new.is_some_and(helm::is_record),
             (_, None) => false,
         };

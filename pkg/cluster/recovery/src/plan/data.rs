@@ -326,7 +326,7 @@ pub fn local_claims(facts: &ClusterFacts, moment: Option<Timestamp>) -> Vec<Want
     facts.claims.iter().filter(is_wanted).map(|claim| WantedClaim::new(ObjectKey::of(claim), moment.into())).collect()
 }
 
-fn recovery_of(operation: &VolumeOperation) -> Option<&String> {
+pub fn recovery_of(operation: &VolumeOperation) -> Option<&String> {
     operation.metadata.labels.as_ref()?.get(RECOVERY)
 }
 

@@ -5,6 +5,7 @@
 //! | [`application`] | Which objects belong to a name, and which does it need? |
 //! | [`changes`] | What was deleted or changed, and what was there before? |
 //! | [`writes`] | Which objects are created, set back, deleted, or stopped meanwhile? |
+//! | [`hold`] | Which pods must wait, and when may they start? |
 //! | [`data`] | Which operations give the claims their data? |
 
 pub mod application;
@@ -12,6 +13,7 @@ pub mod changes;
 pub mod data;
 pub mod goal;
 mod helm;
+pub mod hold;
 mod needs;
 pub mod objects;
 pub mod promise;

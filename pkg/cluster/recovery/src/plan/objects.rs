@@ -133,6 +133,12 @@ pub fn kind_of(object: &Value) -> String {
     }
 }
 
+/// The custom resource that controls an object of its namespace.
+pub fn operator_of(object: &Value) -> Option<ObjectName> {
+    let owner = export::controller_of(object).filter(|owner| built_in_kind(owner).is_empty())?;
+    Some(ObjectName::new(object.namespace(), &kind_of(owner), text(&owner["name"])))
+}
+
 pub fn annotation<'a>(object: &'a Value, key: &str) -> &'a str {
     text(&object["metadata"]["annotations"][key])
 }
@@ -218,6 +224,11 @@ pub fn substance(object: &Value) -> Value {
         apimachinery::meta::object_mut(&mut template["annotations"]).remove("kubectl.kubernetes.io/restartedAt");
     }
     substance
+}
+
+/// Whether two forms of a workload have pods with the same spec.
+pub fn has_same_pods(one: &Value, other: &Value) -> bool {
+    import::pod_spec(&substance(one)) == import::pod_spec(&substance(other))
 }
 
 #[derive(Clone, Debug, Default)]

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 
+mod holds;
+
 use apimachinery::decode::decode_yaml_documents;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::items;
@@ -68,6 +70,7 @@ impl Shop {
     fn create(&mut self, mut object: Value) {
         object["apiVersion"] = match object.kind() {
             "Deployment" | "StatefulSet" => "apps/v1".into(),
+            "Db" => "example.com/v1".into(),
             "Job" => "batch/v1".into(),
             _ => "v1".into(),
         };

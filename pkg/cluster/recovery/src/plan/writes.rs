@@ -6,7 +6,7 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
 use client::ObjectKey;
 use export::{built_in_kind, controller_of};
-use import::{ImportedObject, ResourceType, describe, switch};
+use import::{ImportedObject, ResourceType, describe};
 use serde_json::Value;
 use sorting::{CollectTree as _, Sort as _};
 use volume_api::volume::{LocalVolume, OPERATION};
@@ -18,8 +18,8 @@ use super::goal::UndoGoal;
 use super::helm;
 use super::needs::NeedGraph;
 use super::objects::{
-    CLAIM, DEFINITION, NAMESPACE, ObjectName, ObjectSet, RELEASE, STOPPED, VOLUME, annotation, as_written, contents,
-    created, group_of, kind_of, remove_annotation, uses_claim,
+    CLAIM, DEFINITION, NAMESPACE, ObjectName, ObjectSet, RELEASE, VOLUME, annotation, as_written, contents, created,
+    group_of, kind_of, remove_annotation, uses_claim,
 };
 use crate::error::RecoveryError;
 
@@ -44,6 +44,8 @@ pub struct WritePlan {
     /// In the order of creation. A workload that is held has a second entry for that.
     pub steps: Vec<(ObjectAction, ImportedObject)>,
     pub claims: Vec<WantedClaim>,
+    /// No new pod mounts these until the objects are back.
+    pub held: Vec<LocalVolume>,
     /// The present UID of each saved owner that exists.
     pub uids: HashMap<String, String>,
     pub notes: Vec<String>,
@@ -193,36 +195,6 @@ impl WritePlan {
         }
     }
 
-    /// Adds the workloads that must not start on the new data of the `refilled` claims, and those that an interrupted run
-    /// has stopped. While no object changes, the operations keep the pods away by themselves.
-    pub fn hold_workloads(&mut self, goal: &UndoGoal, live: &ObjectSet, refilled: &[ObjectKey]) {
-        let application = &goal.application;
-        let changes_objects = self.has_work();
-        for (name, saved) in live.all().filter(|(name, saved)| is_stoppable(name, &saved.object)) {
-            let workload = &saved.object;
-            let uses = |claim: &ObjectKey| claim.namespace == name.namespace && uses_claim(workload, &claim.name);
-            let is_member = application.objects.has(name);
-            let was_stopped =
-                !annotation(workload, STOPPED).is_empty() && (is_member || self.claims.iter().any(|it| uses(&it.key)));
-            let would_start = refilled.iter().any(uses) && switch::stop_patch_with(workload, STOPPED).is_some();
-
-            let is_later = !is_member
-                && matches!(goal.data, DataWish::Before(_))
-                && application.name.kind != CLAIM
-                && !self.has_unchanged_controller(workload);
-            if was_stopped || would_start && (changes_objects || is_later) {
-                let stays_stopped = is_later && !self.does(ObjectAction::Delete, name);
-                let action = if stays_stopped { ObjectAction::Stop } else { ObjectAction::Hold };
-                self.steps.push((action, prepare(&saved.plural, workload, live)));
-            }
-        }
-    }
-
-    fn has_unchanged_controller(&self, job: &Value) -> bool {
-        let name = |owner: &Value| ObjectName::new(job.namespace(), &kind_of(owner), text(&owner["name"]));
-        controller_of(job).is_some_and(|owner| self.does(ObjectAction::Keep, &name(owner)))
-    }
-
     pub fn objects(&self, action: ObjectAction) -> impl Iterator<Item = &ImportedObject> {
         self.steps.iter().filter(move |step| step.0 == action).map(|(_, object)| object)
     }
@@ -233,12 +205,6 @@ impl WritePlan {
 
     pub fn has_work(&self) -> bool {
         self.steps.iter().any(|(action, _)| !matches!(action, ObjectAction::Keep | ObjectAction::Leave))
-    }
-
-    /// Whether an earlier recovery has stopped one of the workloads.
-    pub fn has_stopped_workload(&self) -> bool {
-        let mut held = self.objects(ObjectAction::Hold).chain(self.objects(ObjectAction::Stop));
-        held.any(|workload| !annotation(&workload.original, STOPPED).is_empty())
     }
 
     pub fn data_request(&self, id: &str, machine_is_off: bool) -> DataRequest {
@@ -274,12 +240,6 @@ fn shared_now(application: &Application, present: Option<&Application>, live: &O
     application.own.iter().filter(|name| **name != application.name).filter(is_shared).cloned().collect_tree()
 }
 
-/// An operator or a Deployment would start its workload again at once.
-fn is_stoppable(name: &ObjectName, workload: &Value) -> bool {
-    let is_free = controller_of(workload).is_none_or(|owner| built_in_kind(owner) == "CronJob");
-    name.is_workload() && name.kind != "pod" && is_free && !export::is_finished(workload) && !workload.is_deleting()
-}
-
 fn deleting(object: &Value, live: &ObjectSet) -> RecoveryError {
     let is_user = |(name, user): &(&ObjectName, &Value)| {
         let has_pods = user.i64_at("status/readyReplicas") > Some(0) && user.i64_at("spec/replicas") != Some(0);
@@ -302,7 +262,7 @@ pub fn is_kept_for(volume: &Value, claim: &Value) -> bool {
 }
 
 /// `others` have the definition of a custom resource.
-fn prepare(plural: &str, object: &Value, others: &ObjectSet) -> ImportedObject {
+pub(super) fn prepare(plural: &str, object: &Value, others: &ObjectSet) -> ImportedObject {
     let group = group_of(object);
     let definition = others.get(&ObjectName::new("", DEFINITION, &format!("{plural}.{group}")));
     let has_status = definition.iter().flat_map(|one| one.array_at("spec/versions")).any(|version| {

@@ -38,7 +38,7 @@ fn no_history_loses_data_silently() {
 
     if seeds.count() as u64 >= CI_SEEDS {
         let operations = ["VolumeMoved", "VolumeMoveFailed", "VolumePromoted", "VolumeRestored", "VolumeChosen"];
-        let findings = ["VolumeMissing", "VolumeHasTwoVersions", "VolumeSetAside", "green", "undo"];
+        let findings = ["VolumeMissing", "VolumeHasTwoVersions", "VolumeSetAside", "green", "undo", "hold"];
         let undone = ["backup", "standby", "set-aside", "directory"];
         for reason in operations.into_iter().chain(findings).chain(undone) {
             assert!(seen.contains(reason), "no history has come to {reason}");
@@ -54,6 +54,7 @@ fn each_rule_finds_a_planted_bug() {
         (PlantedBug::IgnoresLines, Rule::GreenIsRecoverable),
         (PlantedBug::KnowsOnlyOwnVolumes, Rule::EveryWorkloadReturnsOrIsNamed),
         (PlantedBug::UndoTakesPartners, Rule::UndoChangesOnlyWhatItNames),
+        (PlantedBug::MountsAnything, Rule::NoPodStartsBeforeItsObjects),
         (PlantedBug::OrdersByTime, Rule::GreenIsRecoverable),
         (PlantedBug::OverlooksNewKey, Rule::GreenIsRecoverable),
         (PlantedBug::OverlooksSetAside, Rule::RestoreCanBeUndone),

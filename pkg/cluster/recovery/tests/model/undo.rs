@@ -41,6 +41,9 @@ impl World {
         for claim in &self.store.claims {
             objects.add("persistentvolumeclaims", serde_json::to_value(claim).unwrap());
         }
+        for volume in &self.store.volumes {
+            objects.add("persistentvolumes", serde_json::to_value(volume.to_object().unwrap()).unwrap());
+        }
         objects
     }
 
@@ -52,7 +55,8 @@ impl World {
         let faults = world.play_undo().unwrap_or_default();
         world.trace(format_args!(">>>"));
 
-        self.seen.extend(world.seen.get("undo"));
+        self.seen.extend(["undo", "hold"].into_iter().filter(|reason| world.seen.contains(reason)));
+        self.broken.extend(world.broken.into_iter().filter(|(rule, _)| *rule == Rule::NoPodStartsBeforeItsObjects));
         for fault in faults {
             self.fail(Rule::UndoChangesOnlyWhatItNames, fault);
         }
@@ -120,11 +124,22 @@ impl World {
         data.check_refusals().ok()?;
         writes.hold_workloads(&goal, live, &data.refilled());
 
+        // Like that of an operator, the pod's controller goes on.
+        let pod = |world: &Self| world.running.as_ref().map(|(pod, _)| pod.uid.clone());
+        let earlier = pod(self);
+        for volume in &writes.held {
+            self.seen.insert("hold");
+            self.change_volume(&volume.name, |it| it.record.awaits_objects = true);
+        }
+        let changes_data = data.has_work();
         for planned in data.operations {
             self.seen.insert("undo");
             self.apply(None, Effect::WriteOperation(Box::new(planned.operation)));
         }
         self.settle();
+        if changes_data && live.has(name) && pod(self).is_some() && pod(self) != earlier {
+            self.fail(Rule::NoPodStartsBeforeItsObjects, "a pod has started before the objects were back".into());
+        }
 
         let mut objects = live.clone();
         for (action, object) in writes.steps {

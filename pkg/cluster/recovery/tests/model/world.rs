@@ -29,6 +29,7 @@ pub enum Rule {
     GreenIsRecoverable,
     EveryWorkloadReturnsOrIsNamed,
     UndoChangesOnlyWhatItNames,
+    NoPodStartsBeforeItsObjects,
     RestoreCanBeUndone,
     /// The controller comes to rest, and a person can always get the application running again.
     ClusterHeals,

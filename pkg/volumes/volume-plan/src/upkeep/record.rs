@@ -35,6 +35,7 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdic
     }
     if !volume.is_bound() {
         record.backup_request = None;
+        record.awaits_objects = false;
     }
 
     // The backups of a claim that had the volume before are in another repository.

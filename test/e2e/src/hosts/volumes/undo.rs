@@ -51,6 +51,7 @@ spec:
   names: {plural: dbs, kind: Db}
   versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
 ";
+const OPEN_SCHEMA: &str = "{type: object, x-kubernetes-preserve-unknown-fields: true}";
 const HAND_WRITTEN: &str = "
 apiVersion: v1
 kind: PersistentVolume
@@ -69,6 +70,7 @@ const CASES: &[(&str, &str, Case)] = &[
     ("a deletion before the last snapshot is undone without the key", "late", deletion),
     ("an interrupted recovery never starts the bad version", "moment", interrupted),
     ("a namespace returns with its cluster-wide objects", "needs", cluster_wide),
+    ("an operator's pods wait, and an undo can be given up", "operated", operated),
 ];
 
 struct Shop<'a> {
@@ -237,6 +239,9 @@ fn interrupted(shop: &Shop<'_>) -> anyhow::Result<()> {
         shop.k.run("-n moment get deployment wiki -o jsonpath={.spec.replicas}")? == "0",
         "the bad version may start"
     );
+    // As Flux would.
+    shop.deploy("wiki", RUIN)?;
+    shop.k.until("-n moment get events", |all| all.contains("waits for the end of a recovery"))?;
     refused(shop.server, "recover -n moment --yes", &[&goal, "has not finished"])?;
     ensure!(shop.server.coracle("status").is_err(), "the status is green");
 
@@ -261,6 +266,45 @@ fn cluster_wide(shop: &Shop<'_>) -> anyhow::Result<()> {
     k.run("-n needs get db one")?;
     k.run("auth can-i list nodes --as=system:serviceaccount:needs:wiki")?;
     shop.expect("wiki", "precious")
+}
+
+/// The test stands in for the operator. With a rolling update, the ReplicaSet of the bad version would keep its pod.
+fn operated(shop: &Shop<'_>) -> anyhow::Result<()> {
+    let k = &shop.k;
+    k.apply(&DEFINITION.replace("dbs", "sites").replace("Db", "Site").replace("{type: object}", OPEN_SCHEMA))?;
+    let upgrade = |version: u32, migration: &str| {
+        let site = format!(
+            "apiVersion: example.com/v1\nkind: Site\nmetadata: {{name: one, namespace: operated}}\nspec: {{v: {version}}}"
+        );
+        eventually(|| k.apply(&site))?;
+        let uid = k.run("-n operated get site one -o jsonpath={.metadata.uid}")?;
+        let owner = format!("{{apiVersion: example.com/v1, kind: Site, name: one, uid: '{uid}', controller: true}}");
+        let all = manifest("operated", "wiki", migration).replace("Recreate", "RollingUpdate");
+        k.apply(&all.replace("'operated'}", &format!("operated, ownerReferences: [{owner}]}}")))
+    };
+    upgrade(1, "true")?;
+    shop.write("wiki", "precious")?;
+    shop.back_up()?;
+    upgrade(2, RUIN)?;
+    shop.expect("wiki", "ruined")?;
+    k.run("-n operated rollout status deployment/wiki")?;
+    refused(shop.server, "recover -n operated deployment/wiki", &["coracle recover -n operated site.example.com/one"])?;
+    shop.recover("site.example.com/one")?;
+    shop.expect("wiki", "precious")?;
+
+    shop.deploy("plain", "true")?;
+    shop.write("plain", "precious")?;
+    shop.back_up()?;
+    shop.deploy("plain", RUIN)?;
+    shop.expect("plain", "ruined")?;
+    let pod = "{volumes: [{name: data, persistentVolumeClaim: {claimName: plain}}], schedulingGates: [{name: later}], \
+        containers: [{name: main, image: none}]}";
+    k.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: bare, namespace: operated}}\nspec: {pod}"))?;
+    refused(shop.server, "recover -n operated deployment/plain --yes", &["pod/bare came later", "--version current"])?;
+    shop.recover("--version current")?;
+    shop.expect("plain", "ruined")?;
+    ensure!(!k.run("get namespace operated -o yaml")?.contains("recovery.coracle.io"), "the undo is still marked");
+    Ok(())
 }
 
 fn lost_node(shop: &Shop<'_>, agent: &mut Host) -> anyhow::Result<()> {
