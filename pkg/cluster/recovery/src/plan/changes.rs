@@ -25,6 +25,8 @@ const EDIT_GAP: SignedDuration = SignedDuration::from_secs(10);
 const REMOVAL_GAP: SignedDuration = SignedDuration::from_secs(90);
 /// The time in which an operator answers the change of a custom resource.
 const OPERATOR_GAP: SignedDuration = SignedDuration::from_mins(10);
+/// A later return to an old version is an upgrade of its own.
+const ROLLBACK_GAP: SignedDuration = SignedDuration::from_hours(24);
 /// An older deletion may have been meant, so it returns only by its name.
 const MISTAKE_AGE_MAX: SignedDuration = SignedDuration::from_mins(15);
 const CHANGES_OF_ONE_MAX: usize = 5;
@@ -290,16 +292,36 @@ impl ChangeHistory {
         }
     }
 
-    /// The change that a command without an ID undoes.
+    /// The change that a command without an ID undoes. After a rollback that is the upgrade, whose damage to the data is left.
     fn last_of(&self, name: &ObjectName) -> Option<&ApplicationChange> {
-        self.changes.iter().rfind(|change| change.before.name == *name)
+        let mut own = self.changes.iter().rev().filter(|change| change.before.name == *name);
+        let last = own.next()?;
+        let has_present_pods = |change: &ApplicationChange| {
+            let mut workloads = change.before.own.iter().filter(|it| it.is_workload() && !it.is_short_lived());
+            workloads.all(|it| {
+                change
+                    .before
+                    .objects
+                    .get(it)
+                    .zip(self.objects.get(it))
+                    .is_some_and(|(old, new)| has_same_pods(old, new))
+            })
+        };
+        let is_rolled_back = |earlier: &&ApplicationChange| {
+            [earlier.kind, last.kind] == [ChangeKind::Upgraded; 2]
+                && last.ended.duration_since(earlier.ended) <= ROLLBACK_GAP
+                && has_present_pods(earlier)
+                && !has_present_pods(last)
+        };
+        Some(own.next().filter(is_rolled_back).unwrap_or(last))
     }
 
     /// The goal that undoes the change with this ID, or the last one. The data goes back only to before an upgrade: after
     /// a deletion, the newest data is right, and other changes have not harmed it.
     pub fn undo(&self, name: &ObjectName, id: Option<&str>) -> Option<(&ApplicationChange, UndoGoal)> {
         let own = Vec::from_iter(self.changes.iter().filter(|change| change.before.name == *name));
-        let at = own.iter().rposition(|change| id.is_none_or(|id| change.state.revision.to_string() == id))?;
+        let id = id.map(str::to_owned).or_else(|| Some(self.last_of(name)?.state.revision.to_string()))?;
+        let at = own.iter().rposition(|change| change.state.revision.to_string() == id)?;
         let upgrade = own[at..].iter().find(|change| change.kind != ChangeKind::Edited).filter(|change| {
             change.kind == ChangeKind::Upgraded || own[at..].iter().any(|later| later.kind == ChangeKind::Upgraded)
         });

@@ -192,6 +192,20 @@ fn only_an_upgrade_takes_the_data_back() {
 }
 
 #[test]
+fn after_a_rollback_the_undo_takes_the_data_from_before_the_upgrade() {
+    let mut shop = Shop::new();
+    shop.upgrade("sts/orders");
+    shop.pass(600);
+    shop.patch("sts/orders", &json!({"spec": {"template": {"spec": {"hostname": "one"}}}}));
+    let goal = shop.goal("sts/orders");
+    assert_eq!((&*names(&shop.plan(&goal, &[]), SetBack), goal.data), ("", DataWish::Before(at(1000))));
+    assert_eq!(
+        shop.listed(),
+        ["upgraded: -n shop statefulset/orders --version 1601", "upgraded: -n shop statefulset/orders"]
+    );
+}
+
+#[test]
 fn between_two_snapshots_the_object_dates_its_change() {
     let mut shop = Shop::new();
     shop.now = 9000;
