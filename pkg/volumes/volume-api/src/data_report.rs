@@ -98,6 +98,14 @@ pub fn earlier_backup(volume: &LocalVolume) -> Option<String> {
     ))
 }
 
+/// The condition of a new claim whose pods do not wait for a busy bucket.
+pub fn open_search(volume: &LocalVolume) -> Option<(&'static str, &'static str, String)> {
+    let record = &volume.record;
+    let is_open = record.beginning == Beginning::Unchecked && (record.backup.is_expected || record.is_excluded);
+    let text = "it began empty, and the search for backups of an earlier claim of this name has not ended";
+    is_open.then(|| (BACKUP_AVAILABLE, "Searching", text.to_owned()))
+}
+
 /// The type, the reason and the message of each condition that is true.
 pub fn conditions(volume: &LocalVolume) -> Vec<(&'static str, &'static str, String)> {
     let doubt = doubt(volume).map(|(reason, text)| (DATA_IN_DOUBT, reason, text));

@@ -119,7 +119,11 @@ pub fn conditions(volume: &LocalVolume, now: Timestamp) -> Vec<PersistentVolumeC
     let lost = record.writes_lost.clone().map(|message| condition(WRITES_LOST, true, "Promoted", message));
     let data =
         data_report::conditions(volume).into_iter().map(|(kind, reason, text)| condition(kind, true, reason, text));
-    [backup, standby, lost].into_iter().flatten().chain(data).collect()
+    let search = data_report::open_search(volume).map(|(kind, reason, text)| PersistentVolumeClaimCondition {
+        status: "Unknown".to_owned(),
+        ..condition(kind, false, reason, text)
+    });
+    [backup, standby, lost, search].into_iter().flatten().chain(data).collect()
 }
 
 fn last_backup_problem(volume: &LocalVolume) -> Option<String> {

@@ -89,7 +89,9 @@ impl World {
             self.trace(format_args!("  backup of {} at {time}, {counter:?}: {writes:?}", volume.name));
             let dated = DatedBackup { time, label: label.clone(), is_damaged: false };
             let entry = Rc::new(self.entry(volume, volumes, &dated));
-            self.backups.push(Backup { entry, dated, writes, is_damaged: false, key: self.key });
+            let backup = Backup { entry, dated, writes, is_damaged: false, key: self.key };
+            self.ever_saved.push(Rc::new(backup.clone()));
+            self.backups.push(backup);
             if self.random.random_bool(crashes) {
                 return;
             }

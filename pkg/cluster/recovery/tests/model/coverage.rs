@@ -74,9 +74,7 @@ impl World {
 
         let recovered = self.recovered_on_blank_machine();
         for volume in volumes.iter().filter(|volume| !text.contains(&format!("claim {}", volume.claim))) {
-            // A restored store may name a backup that has expired since.
-            let last = volume.record.backup.last.as_ref();
-            let saved = last.map(|it| self.read_backup(&volume.repository(), it.time).unwrap_or_default());
+            let saved = self.promised_data(volume);
             let has_data = saved.zip(recovered.data_of(&volume.name)).is_some_and(|(saved, it)| it.starts_with(&saved));
             if recovered.running.is_none() || !has_data {
                 let text = format!("the application does not run with {}, in spite of {text:?}", volume.name);

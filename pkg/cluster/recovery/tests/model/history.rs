@@ -199,6 +199,7 @@ impl World {
             spare.back_up(0.0);
         }
         self.branches.insert(spare.store.line.id);
+        self.ever_saved = spare.ever_saved;
         (self.backups, self.now, self.counter) = (spare.backups, spare.now, spare.counter);
     }
 

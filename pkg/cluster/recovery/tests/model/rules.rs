@@ -78,10 +78,6 @@ impl World {
         for volume in volumes {
             let writes = self.machine(&volume.node).read(&volume.name, None).unwrap();
             self.trace(format_args!("  the pod starts on {} with {writes:?}", volume.node));
-            // The claim has an Event that says that the search for its backups fails.
-            if self.is_bucket_busy && volume.record.beginning == Beginning::Unchecked {
-                continue;
-            }
 
             let (latest, version) = self.latest.get(&volume.name).cloned().unwrap_or_default();
             if !writes.starts_with(&latest) && !has_notice(volume) && !self.is_traceless(volume, &version) {
@@ -91,7 +87,9 @@ impl World {
             // A person acknowledges at once, so that an old notice excuses no later loss.
             self.change_volume(&volume.name, |volume| {
                 (volume.record.writes_lost, volume.record.restored) = (None, None);
-                volume.record.beginning = Beginning::Settled;
+                if volume.record.beginning != Beginning::Unchecked {
+                    volume.record.beginning = Beginning::Settled;
+                }
             });
         }
     }
@@ -109,6 +107,14 @@ impl World {
                 && volume.is_confirmed_by(&facts.cluster)
         };
         self.bound().filter(|volumes| volumes.iter().all(is_green))
+    }
+
+    /// The data of the backup that the status shows. In a restored store, that may be one which has expired since.
+    pub fn promised_data(&self, volume: &LocalVolume) -> Option<Writes> {
+        let time = volume.record.backup.last.as_ref()?.time;
+        let found =
+            self.ever_saved.iter().find(|it| it.entry.repository == volume.repository() && it.entry.time == time);
+        Some(found.unwrap().writes.clone())
     }
 
     /// Rule 3: under a green status, a recovery returns at least the data of the last backup, and nothing foreign.
@@ -134,10 +140,9 @@ impl World {
             }
 
             let present = self.machine(&volume.node).read(&volume.name, None).unwrap();
-            let promised = self.read_backup(&volume.repository(), volume.record.backup.last.as_ref().unwrap().time);
+            let promised = self.promised_data(volume).unwrap();
             let returned = recovered.data_of(&volume.name);
-            let is_right =
-                |writes: &Writes| present.starts_with(writes) && promised.iter().all(|it| writes.starts_with(it));
+            let is_right = |writes: &Writes| present.starts_with(writes) && writes.starts_with(&promised);
 
             // The recovered application has written again.
             let returned =

@@ -96,6 +96,8 @@ pub struct World {
     /// The pod whose process runs, with the names of its volumes.
     pub running: Option<(PodFacts, Vec<String>)>,
     pub backups: Vec<Backup>,
+    /// With those that are gone. Only the rules read it.
+    pub ever_saved: Vec<Rc<Backup>>,
     pub is_bucket_busy: bool,
     /// The recovery key that the administrator keeps.
     pub key: u64,
@@ -135,6 +137,7 @@ impl World {
             machines: NODES.map(|name| (name.to_owned(), Machine::default())).into(),
             running: None,
             backups: Vec::new(),
+            ever_saved: Vec::new(),
             is_bucket_busy: false,
             key: 0,
             branches: BTreeSet::new(),
