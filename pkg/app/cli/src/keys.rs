@@ -39,7 +39,7 @@ pub fn certificate(command: CertificateCommand) -> LocalBoxFuture<'static, anyho
                 match crate::snapshot::save_through(&admin, "rotate-ca").await {
                     Ok(path) => println!("The snapshot {} has the new CAs.", path.display()),
                     Err(error) => eprintln!(
-                        "warning: older snapshots bring the old CAs back, and `coracle snapshot save` has failed: {error:#}"
+                        "warning: older snapshots bring the old CAs back, so run `coracle backup now`. A new one has failed: {error:#}"
                     ),
                 }
                 return Ok(());

@@ -133,7 +133,7 @@ impl ServerSnapshots {
         let answer = tokio::select! {
             answer = follow(lines, &bar) => answer?,
             // The server cancels the snapshot when this process disconnects.
-            _ = tokio::signal::ctrl_c() => bail!("cancelled: no snapshot was saved, unless it was complete already; see `coracle snapshot list`"),
+            _ = tokio::signal::ctrl_c() => bail!("cancelled: no snapshot was saved, unless it was complete already; see `coracle backup ls`"),
         };
         if let Some(warning) = answer.warning {
             eprintln!("warning: {warning}");
@@ -250,8 +250,7 @@ async fn follow(
     bar: &ProgressBar,
 ) -> anyhow::Result<SavedSnapshot<ListedSnapshot>> {
     while let Some(line) = lines.next().await {
-        let line =
-            line.context("the server disconnected; `coracle snapshot ls` shows whether the snapshot was saved")?;
+        let line = line.context("the server disconnected; `coracle backup ls` shows whether the snapshot was saved")?;
         if line["kind"] == "Status" {
             bar.finish_and_clear();
             bail!("{}", line["message"].as_str().unwrap_or("it failed for an unknown reason"));

@@ -208,7 +208,7 @@ impl OffsiteOptions {
         };
         if self.snapshot_recipient.is_empty() {
             bail!(
-                "--etcd-s3 needs --snapshot-recipient, because snapshots have the cluster's keys; run `coracle snapshot keygen FILE` to create a key"
+                "--etcd-s3 needs --snapshot-recipient, because snapshots have the cluster's keys; `coracle backup setup URL` sets both on a running server, and `coracle snapshot keygen FILE` only creates a key"
             );
         }
         Ok(Some(OffsiteTarget::new(bucket, self.snapshot_recipient.clone().into())))

@@ -34,6 +34,8 @@ pub enum FailoverMethod {
     Eviction(NoSpare),
 }
 
+const RECOVER: &str = "bring the node back, or once it is off, run `coracle recover --machine-is-off`";
+
 /// The last backup or standby copy of a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimCopy {
@@ -45,10 +47,6 @@ pub struct ClaimCopy {
 }
 
 impl ClaimCopy {
-    fn command(&self, verb: &str) -> String {
-        format!("`coracle volume {verb} -n {} {}`", self.namespace, self.claim)
-    }
-
     fn explain_misfit(&self, why: &str) -> Explanation {
         explained(
             "NoMatchingNode",
@@ -236,7 +234,7 @@ impl FailoverObstacle {
             Self::LocalVolume(claim) => explained(
                 "LocalVolume",
                 format!("the data of its claim {claim:?} is only on this node"),
-                "bring the node back; for the future, back the claim up (--volume-backups), or use the class standby",
+                "bring the node back; for the future, run `coracle backup setup URL`, or use the class standby",
             ),
             Self::BackedUpVolume(copy) => explained(
                 "LocalVolume",
@@ -244,15 +242,15 @@ impl FailoverObstacle {
                     "the data of its claim {:?} is only on this node and in the backup of {}",
                     copy.claim, copy.time
                 ),
-                format!(
-                    "bring the node back, or run {}, with --together for all claims of its pod; for the future, use the class standby",
-                    copy.command("restore")
-                ),
+                format!("{RECOVER}; for the future, use the class standby"),
             ),
             Self::StandbyVolume(copy, why) => explained(
                 "Standby",
                 format!("it could start from {}, but {why}", copy.describe_standby()),
-                format!("bring the node back, or run {}", copy.command("promote")),
+                format!(
+                    "{RECOVER}; for only this pod, `coracle volume promote -n {} {} --machine-is-off`",
+                    copy.namespace, copy.claim
+                ),
             ),
             Self::StandbyMisfit(copy, why) => copy.explain_misfit(why),
             Self::AttachedVolume(claim) => explained(

@@ -35,16 +35,16 @@ pub enum Error {
     Empty(String),
     #[error("{0} has no snapshot from before that time")]
     NoSnapshot(String),
-    #[error("no snapshot of the cluster {line} can be used: {why}. `coracle snapshot lines` lists the other clusters")]
-    NoIntactSnapshot { line: LineId, why: String },
+    #[error("no snapshot of the cluster {line} can be used: {why}{}", name_others(others))]
+    NoIntactSnapshot { line: LineId, why: String, others: Vec<String> },
     #[error(
         "{location} has the backups of several clusters, as after a restore while the original went on:\n  {}\n\
          Choose one with `coracle recover --version ID`; other commands take --line ID",
         lines.join("\n  ")
     )]
     SeveralLines { location: String, lines: Vec<String> },
-    #[error("{location} has no cluster {line}; `coracle snapshot lines` lists them")]
-    NoLine { location: String, line: LineId },
+    #[error("{location} has no cluster {line}{}", name_others(others))]
+    NoLine { location: String, line: LineId, others: Vec<String> },
     #[error("{why}; the last time that can be restored is {last:.0}: give --to {last:.0}")]
     Incomplete { why: String, last: Timestamp },
     #[error("{0} is taken by another snapshot, and so are the next names")]
@@ -61,6 +61,13 @@ pub enum Error {
     Io(#[from] std::io::Error),
     #[error(transparent)]
     Task(#[from] tokio::task::JoinError),
+}
+
+fn name_others(clusters: &[String]) -> String {
+    if clusters.is_empty() {
+        return String::new();
+    }
+    format!(". The bucket has these other clusters:\n  {}", clusters.join("\n  "))
 }
 
 impl Error {

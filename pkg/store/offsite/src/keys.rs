@@ -19,7 +19,7 @@ impl FromStr for AgeRecipient {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let why = "not a public key of age (age1…); `coracle snapshot keygen` creates one";
+        let why = "not a public key of age (age1…); `coracle backup setup` creates one";
         text.parse().map(Self).map_err(|_| Error::Key(why.to_owned()))
     }
 }

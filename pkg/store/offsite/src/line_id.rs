@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct LineId(pub u64);
 
 #[derive(Debug, thiserror::Error)]
-#[error("not an ID from `coracle snapshot lines`")]
+#[error("not the ID of a cluster in the bucket, which has 16 hexadecimal digits")]
 pub struct NotAnId;
 
 impl fmt::Display for LineId {

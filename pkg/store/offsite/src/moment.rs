@@ -96,7 +96,7 @@ impl PointInTimeReader<'_> {
             return Err(failures.into_iter().next().unwrap_or_else(|| Error::NoSnapshot(self.bucket.location(""))));
         }
         let why: Vec<String> = failures.iter().map(Error::to_string).collect();
-        Err(Error::NoIntactSnapshot { line, why: why.join("; ") })
+        Err(Error::NoIntactSnapshot { line, why: why.join("; "), others: lines.describe_others(line) })
     }
 
     async fn snapshot(&self, remote: &RemoteSnapshot) -> Result<Archive, Error> {

@@ -14,11 +14,11 @@ pub enum MountRefusal {
     AwaitsObjects(String),
     #[error("the volume waits until its directory is put back after a failed operation")]
     AwaitsPutBack,
-    #[error("path {0:?} does not exist, or is no directory; see `coracle volume ls`")]
+    #[error("path {0:?} does not exist, or is no directory; see `coracle status`")]
     NoDirectory(String),
-    #[error("the directory {0} was created anew and is empty; see `coracle volume ls`")]
+    #[error("the directory {0} was created anew and is empty; see `coracle status`")]
     Blank(String),
-    #[error("the cluster has found the volume's data missing on this node; see `coracle volume ls`")]
+    #[error("the cluster has found the volume's data missing on this node; see `coracle status`")]
     FoundMissing,
     #[error("the cluster was restored, and has not yet compared this directory with those of the other nodes")]
     Unconfirmed,

@@ -37,7 +37,9 @@ impl std::fmt::Debug for Password {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the Secret {NAMESPACE}/{SECRET} has no key; restore it, or delete it and run `coracle volume unlock`")]
+#[error(
+    "the Secret {NAMESPACE}/{SECRET} has no key; restore it, or delete it and run `coracle volume unlock --recovery-key recovery.key`"
+)]
 pub struct MissingKey;
 
 pub fn password(secret: &Secret, repository: &RepositoryName) -> Result<Password, MissingKey> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use rustic_core::RusticError;
 use volume_api::files::FileError;
-use volume_api::job::{DAMAGED, LOST_DATA};
+use volume_api::job::{ClaimName, DAMAGED, LOST_DATA};
 use volume_api::room::{NO_SPACE, NoRoom};
 
 #[derive(Debug, thiserror::Error)]
@@ -16,9 +16,11 @@ pub enum Error {
     #[error("{0:?} is not the directory of a volume on this node")]
     NoDirectory(PathBuf),
     #[error(
-        "{0:?} was created anew since the last copy; restore its data, or accept it with `coracle volume acknowledge`"
+        "{0:?} was created anew since the last copy; `coracle backup ls -n {namespace} {name}` lists the versions to restore, \
+         and `coracle volume acknowledge -n {namespace} {name}` accepts it",
+        namespace = .1.namespace, name = .1.name
     )]
-    AnotherDirectory(PathBuf),
+    AnotherDirectory(PathBuf, ClaimName),
     #[error("{0:?} changed while it was read")]
     Changed(PathBuf),
     #[error("the pods would have been frozen for more than {} s; they change too much data or have too many files", .0.as_secs())]
@@ -37,7 +39,9 @@ pub enum Error {
     Key(#[from] volume_api::keys::MissingKey),
     #[error(transparent)]
     Files(#[from] FileError),
-    #[error("the cluster's key does not open the repository {0}; run `coracle volume unlock`")]
+    #[error(
+        "the cluster's key does not open the repository {0}; run `coracle volume unlock --recovery-key recovery.key`"
+    )]
     WrongPassword(String),
     #[error("the repository has no copy of {0}")]
     NoCopy(Timestamp),
@@ -45,7 +49,7 @@ pub enum Error {
     Damaged(String),
     #[error("the copy {LOST_DATA} {}", name_some(.0))]
     LostFiles(Vec<PathBuf>),
-    #[error("the backup {LOST_DATA} {}; `coracle volume restore` takes an earlier one with --time, or the other files with --salvage", name_some(.0))]
+    #[error("the backup {LOST_DATA} {}; `coracle backup ls` lists the earlier ones for `coracle recover`, and `coracle volume restore` with --salvage takes the other files", name_some(.0))]
     PartlyLost(Vec<PathBuf>),
     #[error("{DAMAGED}: its list of files is lost")]
     NoListOfFiles,

@@ -162,7 +162,7 @@ fn open_tree(volume: &VolumeToSave, purpose: &SavePurpose) -> Result<SourceTree>
             SourceTree::open(&location.root, &location.directory)?
         };
         let is_another = volume.born.zip(tree.born()).is_some_and(|(expected, found)| expected != found);
-        return if is_another { Err(Error::AnotherDirectory(tree.path)) } else { Ok(tree) };
+        return if is_another { Err(Error::AnotherDirectory(tree.path, volume.claim.clone())) } else { Ok(tree) };
     };
     let aside = location.set_aside(id);
     SourceTree::open(&location.root, aside.strip_prefix(&location.root).unwrap_or(&aside))

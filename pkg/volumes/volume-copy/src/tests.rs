@@ -185,7 +185,7 @@ fn a_directory_that_was_created_anew_is_not_copied() {
     let nodes = Nodes { born: Some(created.try_into().unwrap()), ..nodes };
     nodes.save();
     let nodes = Nodes { born: Some(Timestamp::UNIX_EPOCH), ..nodes };
-    assert!(matches!(nodes.save_for(SavePurpose::Standby, &drop), Err(Error::AnotherDirectory(_))));
+    assert!(matches!(nodes.save_for(SavePurpose::Standby, &drop), Err(Error::AnotherDirectory(..))));
 }
 
 #[test]

@@ -101,7 +101,7 @@ impl Reader {
     fn predict(&self, server: &Host, node: &str) -> anyhow::Result<()> {
         let place = (TUTORIAL, "3. Lose a machine", 0);
         let prediction = self.manual.follow_to_exit_code(3, server, place, &[("NODE", node)])?;
-        ensure!(prediction.contains("stays down") && prediction.contains("volume promote"), "{prediction}");
+        ensure!(prediction.contains("stays down") && prediction.contains("coracle recover"), "{prediction}");
         Ok(())
     }
 

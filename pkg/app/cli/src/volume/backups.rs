@@ -245,7 +245,7 @@ impl BackupCatalogue {
             "The cluster opens the backups of {} volumes; it lacked {added} passwords.",
             self.repositories.len() - closed
         );
-        ensure!(closed == 0, "the backups of {closed} volumes cannot be read; `coracle volume backups` says why");
+        ensure!(closed == 0, "the backups of {closed} volumes cannot be read; `coracle backup ls` says why");
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ use volume_plan::survey::{self, observed};
 use volume_plan::{ClusterFacts, disks};
 
 use super::cluster::{VolumeCluster, explain};
+use super::prune::prune_command;
 pub use super::row::VolumeRow;
 use crate::output::{print_table, printable};
 
@@ -56,11 +57,10 @@ pub async fn print(cluster: &VolumeCluster, output: ListFormat) -> anyhow::Resul
         rows.into_iter().enumerate()
     {
         for old in old_directories.iter().filter(|old| old.is_set_aside) {
-            let until = old
-                .remove_at
-                .map_or("you remove it with `coracle volume prune`".to_owned(), apimachinery::time::format);
+            let key = ObjectKey::new(&namespace, &claim);
+            let until = old.remove_at.map_or(format!("you run `{}`", prune_command(&key)), apimachinery::time::format);
             let id = volumes.get(index).and_then(|volume| survey::version_id(&facts, volume, old));
-            let command = restore_command(&ObjectKey::new(&namespace, &claim), id.as_deref().unwrap_or("ID"));
+            let command = restore_command(&key, id.as_deref().unwrap_or("ID"));
             notes.push(format!(
                 "another version of {namespace}/{claim} is in {} on {}; `{command}` restores it, until {until}",
                 old.path.display(),
@@ -82,6 +82,8 @@ pub struct VolumeSummary {
     pub rows: Vec<VolumeRow>,
     /// The number of bound volumes that have no backup, and have not opted out.
     without_backup: usize,
+    /// A line for each volume with a job that has not ended.
+    under_way: Vec<String>,
 }
 
 impl VolumeSummary {
@@ -90,11 +92,12 @@ impl VolumeSummary {
         let without_backup = bound().filter(|it| it.record.backup.last.is_none() && !it.record.is_excluded).count();
 
         let mut rows: Vec<_> = bound().map(|it| VolumeRow::of(facts, &observed(facts, it))).collect();
+        let under_way = rows.iter().filter_map(VolumeRow::describe_work).collect();
         rows.retain(|it| {
             it.backup.is_some() || it.standby.is_some() || !it.problems.is_empty() || !it.notes.is_empty()
         });
         rows.extend(orphan_rows(facts));
-        Self { rows, without_backup }
+        Self { rows, without_backup, under_way }
     }
 }
 
@@ -122,6 +125,9 @@ impl fmt::Display for VolumeSummary {
                 copy.node,
                 age(copy.time, now)
             )?;
+        }
+        for work in &self.under_way {
+            writeln!(f, "Under way: {}", printable(work))?;
         }
         for note in self.rows.iter().flat_map(|row| &row.notes) {
             writeln!(f, "Note: {}", printable(note))?;

@@ -80,7 +80,7 @@ impl ProgressLine {
     pub async fn wait_for(&self, change: impl Future) -> anyhow::Result<()> {
         tokio::select! {
             _ = tokio::time::timeout(LINE_INTERVAL, change) => Ok(()),
-            _ = tokio::signal::ctrl_c() => bail!("the work goes on; `coracle volume ls` shows it, and `cancel` rolls it back"),
+            _ = tokio::signal::ctrl_c() => bail!("the work goes on; `coracle status` shows it"),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use client::{Api, Cached as _};
+use client::{Api, Cached as _, ObjectKey};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::api::ListParams;
 use volume_api::inventory::{self, DataRole, HeldData};
@@ -23,6 +23,14 @@ struct Leftover {
     held: HeldData,
     /// The reason why it stays.
     obstacle: Option<&'static str>,
+}
+
+/// The claim of an old directory may be unknown.
+pub fn prune_command(claim: &ObjectKey) -> String {
+    if claim.name.is_empty() {
+        return "coracle volume prune".to_owned();
+    }
+    format!("coracle volume prune -n {} {}", claim.namespace, claim.name)
 }
 
 pub async fn run(cluster: &VolumeCluster, claims: &[String], is_confirmed: bool) -> anyhow::Result<()> {

@@ -22,6 +22,7 @@ use volume_plan::{ClusterFacts, observe};
 
 use super::cluster::{VolumeCluster, explain};
 use super::progress::Tally;
+use super::prune::prune_command;
 use super::{follow, requests};
 use crate::output::printable;
 
@@ -145,10 +146,11 @@ pub async fn standby(cluster: &VolumeCluster, options: &StandbyOptions) -> anyho
 /// Removes all that waits for a person from the record, and returns a line for each.
 fn clear(volume: &mut LocalVolume) -> Vec<String> {
     let is_checked = volume.expected_birth().is_some();
+    let prune = prune_command(&volume.claim);
     let record = &mut volume.record;
     let mut lines: Vec<_> = record.writes_lost.take().into_iter().chain(record.restored.take()).collect();
     for old in record.old_directories.extract_if(.., |old| old.is_set_aside && old.remove_at.is_none()) {
-        lines.push(format!("{} on {} stays until `coracle volume prune`", old.path.display(), old.node));
+        lines.push(format!("{} on {} stays until `{prune}`", old.path.display(), old.node));
     }
     for node in std::mem::take(&mut record.unheard) {
         lines.push(format!("{node} has not reported, and may have newer data"));

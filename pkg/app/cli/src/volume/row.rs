@@ -9,6 +9,7 @@ use volume_plan::ClusterFacts;
 use volume_plan::{survey, versions};
 
 use super::progress::{operation_activity, record_activity};
+use super::prune::prune_command;
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -72,18 +73,28 @@ impl VolumeRow {
         }
     }
 
+    pub fn describe_work(&self) -> Option<String> {
+        let Self { namespace, claim, .. } = self;
+        let work = format!("claim {namespace}/{claim}: {}", self.activity.as_ref()?);
+        if self.state != "busy" {
+            return Some(work);
+        }
+        Some(format!("{work}; `coracle volume cancel -n {namespace} {claim}` rolls it back"))
+    }
+
     pub fn of_orphan(facts: &ClusterFacts, node: &str, held: &HeldData) -> Self {
         let claim = survey::claim_of(facts, held);
         let path = survey::path_of(held).display().to_string();
         let command = data_report::restore_command(&claim, &versions::id_of(facts, node, held));
         let way_back = if held.stamp.is_some() { format!("`{command}` restores it, and ") } else { String::new() };
+        let note = format!("{path} on {node} is orphaned; {way_back}`{}` deletes it", prune_command(&claim));
         Self {
             namespace: claim.namespace.into(),
             claim: claim.name.into(),
             volume: held.location.volume.clone(),
             node: node.to_owned(),
             state: "orphaned",
-            notes: vec![format!("{path} on {node} is orphaned; {way_back}`coracle volume prune` deletes it")],
+            notes: vec![note],
             path,
             ..Self::default()
         }
@@ -110,6 +121,18 @@ mod tests {
             let row = row(&facts(on_a, on_b));
             assert_eq!((row.state, row.problems.concat().split('`').nth(1)), (state, remedy));
         }
+    }
+
+    #[test]
+    fn only_an_operation_can_be_rolled_back() {
+        let mut facts = facts(Some(vec![live()]), Vec::new());
+        assert_eq!(row(&facts).describe_work(), None);
+
+        facts.volumes[0].record.backup_request = Some("1".into());
+        assert_eq!(row(&facts).describe_work().unwrap(), "claim shop/db: waiting for its backup");
+
+        let busy = VolumeRow { state: "busy", ..row(&facts) };
+        assert!(busy.describe_work().unwrap().contains("`coracle volume cancel -n shop db`"));
     }
 
     #[test]

@@ -84,10 +84,10 @@ mod tests {
         let manual = json!({"standbyInterval": "1m"});
         let automatic = json!({"standbyInterval": "1m", "promoteAfter": "2m", "maxLoss": "5m"});
         let copied = json!({"standby": {"last": {"node": "b"}}});
-        assert!(told(None, json!({}), true).contains("--volume-backups"));
+        assert!(told(None, json!({}), true).contains("coracle backup setup"));
         assert!(
             told(Some(manual.clone()), json!({"backup": {"last": {}}}), true)
-                .contains("coracle volume restore -n shop db")
+                .contains("coracle recover --machine-is-off")
         );
         assert!(told(Some(manual), copied.clone(), true).contains("coracle volume promote -n shop db"));
         assert!(told(Some(automatic.clone()), copied.clone(), false).contains("coracle volume promote"));

@@ -59,7 +59,12 @@ impl BackupLines {
     }
 
     pub(crate) fn named(&self, id: LineId) -> Result<&BackupLine, Error> {
-        self.get(id.0).ok_or_else(|| Error::NoLine { location: self.location.clone(), line: id })
+        let unknown = || Error::NoLine { location: self.location.clone(), line: id, others: self.describe_others(id) };
+        self.get(id.0).ok_or_else(unknown)
+    }
+
+    pub(crate) fn describe_others(&self, id: LineId) -> Vec<String> {
+        self.all.iter().filter(|line| line.id != id).map(BackupLine::to_string).collect()
     }
 
     /// The lines that no other has ended, and that the administrator has not dropped.
@@ -136,7 +141,8 @@ impl BackupLines {
     /// Drops lines until `kept` is the only current one. Returns all dropped lines.
     pub(crate) fn keep_only(&mut self, kept: LineId) -> Result<BTreeSet<LineId>, Error> {
         if self.named(kept)?.first_snapshot.is_none() {
-            return Err(Error::NoIntactSnapshot { line: kept, why: "it has none".to_owned() });
+            let others = self.describe_others(kept);
+            return Err(Error::NoIntactSnapshot { line: kept, why: "it has none".to_owned(), others });
         }
         let mut rivals = Vec::new();
         loop {

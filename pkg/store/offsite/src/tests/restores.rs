@@ -51,7 +51,8 @@ async fn production_shows_itself_after_a_drill_and_loses_nothing() {
     assert!(production.has_reported("BackupLineConflict") && production.is_in_bucket().await);
     assert!(production.problems().await.contains(&LineId(drill.cluster()).to_string()));
 
-    assert!(matches!(production.bucket().choose(LineId(7)).await, Err(Error::NoLine { .. })));
+    let unknown = production.bucket().choose(LineId(7)).await.err().unwrap().to_string();
+    assert!(unknown.contains("has no cluster") && unknown.contains(&LineId(production.cluster()).to_string()));
     production.bucket().choose(LineId(production.cluster())).await.unwrap();
     drill.archive("only-in-the-drill").await;
     assert_eq!(production.latest().await.unwrap().header.cluster, Some(production.cluster()));

@@ -104,7 +104,7 @@ impl LocalPathProvisioner {
         let asked = directories::ask(&self.context.client, Method::DELETE, &node, parent, directory, stamp.as_ref());
         if asked.await.map_err(|refusal| refusal.text)? == KEPT {
             let text = format!(
-                "Node {node} keeps {path}, because it has newer data, or that of another claim; see `coracle volume ls`"
+                "Node {node} keeps {path}, because it has newer data, or that of another claim; see `coracle status`"
             );
             self.context.recorder.event(&reference(live), EventType::Warning, "VolumeDataKept", &text);
         }
