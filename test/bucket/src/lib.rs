@@ -70,6 +70,8 @@ pub struct State {
     pub busy: Option<Busy>,
     /// Each request waits this long.
     pub delay: Duration,
+    /// A page of a listing that is not the last waits this long, too.
+    pub full_page_delay: Duration,
     /// Keys that are listed but cannot be read, like those in cold storage.
     pub unreadable: BTreeSet<String>,
     /// Uploads need a checksum, as under Object Lock.

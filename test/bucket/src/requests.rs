@@ -18,6 +18,10 @@ const PAGE: usize = 1000;
 
 type Answer = http::Result<Response<Full<Bytes>>>;
 
+/// Marks the answer to a listing that has more pages.
+#[derive(Clone)]
+struct FullPage;
+
 /// An error closes the connection.
 pub async fn answer(
     state: Arc<Mutex<State>>,
@@ -30,30 +34,38 @@ pub async fn answer(
         tokio::time::sleep(delay).await;
     }
 
-    let mut state = state.lock();
-    if state.is_down {
+    if state.lock().is_down {
         return Err("the bucket is down".into());
     }
-    let Some(key) = key(&head) else { return Ok(refusal(StatusCode::NOT_FOUND, "NoSuchBucket")?) };
+    let answer = carry_out(&mut state.lock(), &head, body)?;
+
+    let delay = state.lock().full_page_delay;
+    if !delay.is_zero() && answer.extensions().get::<FullPage>().is_some() {
+        tokio::time::sleep(delay).await;
+    }
+    Ok(answer)
+}
+
+fn carry_out(state: &mut State, head: &Parts, body: Bytes) -> Answer {
+    let Some(key) = key(head) else { return refusal(StatusCode::NOT_FOUND, "NoSuchBucket") };
     state.requests.push((head.method.clone(), key.clone()));
     if let Some(busy) = &mut state.busy
         && busy.refuses(&key)
     {
-        return Ok(refusal(busy.status, busy.code)?);
+        return refusal(busy.status, busy.code);
     }
 
-    let answer = match head.method {
-        Method::GET if key.is_empty() => list(&state, head.uri.query().unwrap_or_default()),
-        Method::GET | Method::HEAD => get(&state, &key, &head),
-        Method::PUT => put(&mut state, key, &head, body),
+    match head.method {
+        Method::GET if key.is_empty() => list(state, head.uri.query().unwrap_or_default()),
+        Method::GET | Method::HEAD => get(state, &key, head),
+        Method::PUT => put(state, key, head, body),
         Method::DELETE if state.refuses_deletions => refusal(StatusCode::FORBIDDEN, "AccessDenied"),
         Method::DELETE => {
             state.objects.remove(&key);
             Response::builder().status(StatusCode::NO_CONTENT).body(Full::default())
         }
         _ => refusal(StatusCode::NOT_IMPLEMENTED, "NotImplemented"),
-    };
-    Ok(answer?)
+    }
 }
 
 /// `None` if neither the host nor the path names the bucket.
@@ -151,5 +163,6 @@ fn list(state: &State, query: &str) -> Answer {
     rows.extend(
         directories.iter().map(|name| format!("<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>")),
     );
-    Response::builder().body(format!("<ListBucketResult>{continuation}{}</ListBucketResult>", rows.concat()).into())
+    let answer = if continuation.is_empty() { Response::builder() } else { Response::builder().extension(FullPage) };
+    answer.body(format!("<ListBucketResult>{continuation}{}</ListBucketResult>", rows.concat()).into())
 }

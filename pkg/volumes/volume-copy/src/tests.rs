@@ -43,6 +43,11 @@ struct FailingFiles {
 impl RepositoryFiles for FailingFiles {
     fn request(&self, request: FileRequest) -> FileResult {
         self.requests.fetch_add(1, Ordering::Relaxed);
+        if (request.kind, request.action) == (FileKind::Lock, FileAction::Write) && request.id.is_empty() {
+            // The relay holds the lock of a backup.
+            return Ok(Default::default());
+        }
+
         let take_one =
             || self.packs_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if request.kind == FileKind::Pack

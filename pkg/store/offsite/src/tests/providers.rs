@@ -107,12 +107,24 @@ fn add_day(server: &Server, cluster: u64, start: u64, segments: u64) {
     }
 }
 
-#[tokio::test]
-async fn after_a_year_the_bucket_is_no_larger_and_the_status_costs_no_more() {
+/// Its revision is beyond those of [`add_day`].
+async fn world_with_a_past() -> World {
     let first = World::new().await;
     first.upload("x").await;
-    // Its revision is beyond those of the history.
-    let mut world = first.restored(RestoreTarget::default(), true).await;
+    first.restored(RestoreTarget::default(), true).await
+}
+
+/// The number of objects, and their bytes.
+fn size_of(server: &Server) -> (usize, usize) {
+    let objects = &server.state().objects;
+    (objects.len(), objects.values().map(|object| object.bytes.len()).sum())
+}
+
+#[tokio::test]
+async fn after_a_year_the_bucket_is_no_larger_and_the_status_costs_no_more() {
+    /// The log covers four days, so the retention deletes two full ones. A year of those would take three million deletions.
+    const FULL_DAYS: u64 = 6;
+    let mut world = world_with_a_past().await;
     let cluster = world.cluster();
     let now = Timestamp::now().as_second().cast_unsigned();
 
@@ -122,22 +134,41 @@ async fn after_a_year_the_bucket_is_no_larger_and_the_status_costs_no_more() {
 
     let old = world.move_to_new_provider();
     let mut sizes = Vec::new();
-    for days_ago in (5..=365).rev() {
-        // The segments of a real year would take three million deletions.
-        add_day(&old, cluster, now - days_ago * DAY, 1);
+    for days_ago in (1..=365).rev() {
+        add_day(&old, cluster, now - days_ago * DAY, if days_ago > FULL_DAYS { 1 } else { SEGMENTS_OF_A_DAY });
         let survey = world.bucket().survey().await.unwrap();
         let retention = Duration::from_secs((days_ago - 1) * DAY) + 73 * HOUR;
         world.bucket().prune_snapshots(&survey, cluster, ("snapshot", "n"), 5).await.unwrap();
         world.bucket().prune_log(&survey, cluster, retention).await.unwrap();
-        sizes.push(old.state().objects.len());
+        sizes.push(size_of(&old));
     }
-    assert!(sizes[7..].iter().all(|size| *size == sizes[7]), "{sizes:?}");
 
-    for days_ago in 1..5 {
-        add_day(&old, cluster, now - days_ago * DAY, SEGMENTS_OF_A_DAY);
+    let (thin, full) = sizes.split_at(sizes.len() - FULL_DAYS as usize);
+    for level in [&thin[4..], &full[3..]] {
+        assert!(level.iter().all(|size| *size == level[0]), "{level:?}");
     }
-    println!("The status sends {on_first_day} requests on the first day.");
+
+    // Nothing that the last 72 hours need has gone, and nothing else has stayed.
+    let log = segments::list(world.bucket(), cluster).await.unwrap();
+    let run = segments::last_run(&log).unwrap();
+    assert_eq!((run.from, run.to, log.len() as u64), (now - 4 * DAY, now, 4 * SEGMENTS_OF_A_DAY));
+
+    println!("The status sends {on_first_day} requests. The bucket levels off at {:?} objects and bytes.", full[3]);
     assert_eq!(world.cost_of_status(&old).await, on_first_day);
+}
+
+#[tokio::test]
+async fn the_status_waits_only_for_the_last_day_of_a_slow_listing() {
+    let mut world = world_with_a_past().await;
+    let server = world.move_to_new_provider();
+    let now = Timestamp::now().as_second().cast_unsigned();
+    for days_ago in 1..=4 {
+        add_day(&server, world.cluster(), now - days_ago * DAY, SEGMENTS_OF_A_DAY);
+    }
+
+    // The 17 full pages of the whole log would take longer than a check may.
+    server.state().full_page_delay = Duration::from_millis(600);
+    assert_eq!(world.problems().await, "");
 }
 
 #[tokio::test]

@@ -32,25 +32,33 @@ fn a_year_of_backups_levels_off_and_costs_the_status_no_more() {
     let mut nodes = Nodes { hot_for: Duration::ZERO, ..Nodes::new() };
     let mut rng = StdRng::seed_from_u64(1);
     let policy = BackupPolicy { retention: Retention::Thinned, ..BackupPolicy::default() };
+    let task = nodes.save_task(SavePurpose::Backup { retention: 0, policy: Some(policy.into()) });
+    nodes.write_key_file();
+
     let mut costs = Vec::new();
-    for day in (0..365).step_by(5) {
+    for hours_ago in (1..=365 * 24).rev().step_by(5 * 24) {
         fs::write(nodes.file("db"), noise(&mut rng, 20_000)).unwrap();
-        nodes.clock_offset = SignedDuration::from_hours(24 * (day - 365));
-        let JobOutcome { time, files, .. } = nodes.run(&nodes.save_task(SavePurpose::Standby), &drop).unwrap();
+        nodes.clock_offset = SignedDuration::from_hours(-hours_ago);
+        let JobOutcome { time, files, warnings, .. } = nodes.run(&task, &drop).unwrap();
+        assert_eq!(warnings, [""; 0]);
 
-        let repository = nodes.repository();
-        // The delay of the deletions has passed since the last backup.
-        repository.prune(&rustic_core::PruneOptions::default().keep_delete(jiff::Span::new())).unwrap();
-        repository.expire(&policy, time).unwrap();
-
+        // The status opens the repository each time.
         nodes.files.requests.store(0, Ordering::Relaxed);
         let last = CompleteCopy { time, file: files[0].clone(), ..CompleteCopy::default() };
-        assert!(repository.has_files_for(&last).unwrap());
-        let bytes: u64 = nodes.stored("").iter().map(|file| file.metadata().unwrap().len()).sum();
-        costs.push((nodes.files.requests.load(Ordering::Relaxed), bytes));
+        assert!(nodes.repository().has_files_for(&last).unwrap());
+        let requests = nodes.files.requests.load(Ordering::Relaxed);
+        let stored = nodes.stored("");
+        costs.push((requests, stored.len(), stored.iter().map(|file| file.metadata().unwrap().len()).sum::<u64>()));
+
+        // The delay of the deletions follows the machine's clock. It has passed by the next backup.
+        nodes.repository().prune(&rustic_core::PruneOptions::default().keep_delete(jiff::Span::new())).unwrap();
     }
 
-    let (spring, rest) = costs.split_at(20);
-    let most = spring.iter().map(|(_, bytes)| bytes).max().unwrap();
-    assert!(rest.iter().all(|(requests, bytes)| *requests <= costs[0].0 && *bytes < most * 5 / 4), "{costs:?}");
+    println!("Requests, files and bytes: {costs:?}");
+    assert!(costs.iter().all(|(requests, ..)| *requests == costs[0].0));
+
+    let (spring, rest) = costs.split_at(costs.len() / 4);
+    let most_files = spring.iter().map(|(_, files, _)| *files).max().unwrap();
+    let most_bytes = spring.iter().map(|(.., bytes)| *bytes).max().unwrap();
+    assert!(rest.iter().all(|(_, files, bytes)| *files <= most_files + 2 && *bytes < most_bytes * 11 / 10));
 }
