@@ -15,7 +15,7 @@ use backup::{SaveHandle, SnapshotKeeper, keeper};
 use component_base::task::{Returning, spawn_returning};
 use config::ServerOptions;
 use futures::{StreamExt as _, stream};
-use offsite::OffsiteTarget;
+use offsite::{OffsiteTarget, VolumeFolder};
 use parking_lot::Mutex;
 use storage::Storage;
 use volume_relay::BackupPlace;
@@ -107,7 +107,9 @@ impl SnapshotService for SnapshotApi {
             return check;
         }
 
-        let place = BackupPlace::new(offsite.clone().map(Into::into), keeper.directory().to_owned());
+        // Otherwise the audit's time would end during the retries, and a busy bucket would pass.
+        let folder = offsite.clone().map(|target| VolumeFolder::from(target).impatient());
+        let place = BackupPlace::new(folder, keeper.directory().to_owned());
         let problems = backup_audit::problems(admin, keeper, &place).await;
         if problems.is_empty() {
             return check;

@@ -58,6 +58,12 @@ impl BackupLines {
 }
 
 impl VolumeFolder {
+    /// See [`Bucket::impatient`].
+    #[must_use]
+    pub fn impatient(self) -> Self {
+        Self { bucket: self.bucket.impatient(), ..self }
+    }
+
     pub async fn lines(&self) -> Result<BackupLines, Error> {
         Ok(self.bucket.survey().await?.lines)
     }

@@ -16,8 +16,10 @@ use serde::Serialize;
 use volume_relay::BackupPlace;
 
 use super::source::{self, SnapshotSource};
-use super::volume_drill::{DrilledVolume, VolumeDrill, check_whole};
+use super::volume_drill::{DrilledVolume, VolumeDrill, check_whole, is_temporary};
 use crate::restore::format_time;
+
+const UNFINISHED: &str = "the test could not finish";
 
 /// The result of a drill. Numbers are zero, and texts null, if nothing could be restored.
 #[derive(Default, Serialize)]
@@ -37,6 +39,9 @@ struct DrillReport {
     coverage: Coverage,
     #[serde(skip)]
     age_seconds: u64,
+    /// The bucket was busy or out of reach.
+    #[serde(skip)]
+    is_unfinished: bool,
 }
 
 /// `directory` has this machine's snapshots, which count only if no bucket is set.
@@ -45,13 +50,14 @@ pub async fn run(options: DrillOptions, directory: &Path) -> anyhow::Result<()> 
     let mut report = DrillReport::default();
     let outcome = drill(&options, directory, &mut report).await;
     report.ok = outcome.is_ok();
+    report.is_unfinished = outcome.as_ref().is_err_and(is_temporary);
     if options.output == ListFormat::Json {
         report.problems.extend(outcome.as_ref().err().map(|error| format!("{error:#}")));
         println!("{}", serde_json::to_string_pretty(&report)?);
     } else {
         print(&report, options.keep.as_deref());
     }
-    outcome.context("a restore would fail")
+    outcome.context(if report.is_unfinished { UNFINISHED } else { "a restore would fail" })
 }
 
 async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillReport) -> anyhow::Result<()> {
@@ -143,8 +149,10 @@ fn print(report: &DrillReport, kept: Option<&Path>) {
         if report.volumes.is_empty() {
             println!("This concerns only the objects: no backup of a volume was read.");
         }
+    } else if report.is_unfinished {
+        println!("So far, the test has read {result}.");
     } else {
-        println!("The drill failed. It could read {result}.");
+        println!("The test failed. It could read {result}.");
     }
     report.volumes.iter().for_each(|volume| println!("{volume}"));
     if report.ok && !report.coverage.gaps.is_empty() {

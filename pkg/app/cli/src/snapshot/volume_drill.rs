@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Secret;
 use serde::Serialize;
 use serde_json::Value;
 use volume_api::catalogue::BackupOrigin;
-use volume_api::files::RepositoryName;
+use volume_api::files::{FileError, RepositoryName};
 use volume_api::keys;
 use volume_api::lines::ClusterLine;
 use volume_api::volume::LocalVolume;
@@ -95,6 +95,10 @@ impl VolumeDrill {
                 }
                 Err(error) => Err(error),
             };
+            if checked.as_ref().is_err_and(is_temporary) {
+                return checked.map(|_| Vec::new());
+            }
+
             results.push(DrilledVolume {
                 claim: volume.claim.to_string(),
                 volume: volume.name.clone(),
@@ -122,6 +126,16 @@ impl VolumeDrill {
         notes.extend(warnings);
         Ok(secret)
     }
+}
+
+/// Such an error says nothing about the backups.
+pub fn is_temporary(error: &anyhow::Error) -> bool {
+    let of_files = match error.downcast_ref() {
+        Some(volume_copy::Error::Files(inner)) => Some(inner),
+        _ => error.downcast_ref(),
+    };
+    matches!(of_files, Some(FileError::Unavailable(_)))
+        || error.downcast_ref().is_some_and(offsite::Error::is_temporary)
 }
 
 pub fn check_whole(results: &[DrilledVolume]) -> anyhow::Result<()> {
@@ -172,4 +186,19 @@ async fn verify(place: &BackupPlace, name: &RepositoryName, secret: &Secret, cop
         .in_repository(name, keys::password(secret, name)?, read)
         .await?
         .context("its repository was deleted meanwhile")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_bucket_is_no_verdict() {
+        let busy = || FileError::Unavailable("SlowDown".to_owned());
+        let of_log = offsite::Error::Unavailable { location: "log".to_owned(), why: "SlowDown".to_owned() };
+        let errors: [anyhow::Error; 3] = [busy().into(), volume_copy::Error::Files(busy()).into(), of_log.into()];
+        assert!(errors.map(|error| error.context("reading")).iter().all(is_temporary));
+
+        assert!(!is_temporary(&volume_copy::Error::Files(FileError::NotFound("pack".to_owned())).into()));
+    }
 }
