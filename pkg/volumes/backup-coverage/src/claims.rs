@@ -15,6 +15,8 @@ pub(crate) struct VolumeData {
     pub claim: String,
     pub place: DataPlace,
     pub has_backup: bool,
+    /// Its claim is in use, and the backups of volumes were turned off since its last one.
+    pub backups_have_stopped: bool,
     pub has_opted_out: bool,
     /// Its claim is gone, and it keeps the data.
     pub is_released: bool,
@@ -52,7 +54,8 @@ impl VolumeData {
             namespace: spec.str_at("claimRef/namespace").to_owned(),
             claim: spec.str_at("claimRef/name").to_owned(),
             place,
-            has_backup: record.backup.last.is_some(),
+            has_backup: record.backup.last.is_some() && !record.backup.has_old_destination,
+            backups_have_stopped: record.backup.last.is_some() && !record.backup.is_expected && !is_released,
             has_opted_out: record.is_excluded || opts_out(object),
             is_released,
             is_ephemeral: false,

@@ -33,7 +33,7 @@ impl Coverage {
         for volume in objects.volumes.values().filter(|volume| !volume.is_ephemeral) {
             if volume.has_opted_out {
                 opted_out.insert(format!("claim {}", volume.claim_name()));
-            } else if !volume.has_backup {
+            } else if !volume.has_backup || volume.backups_have_stopped {
                 let gap = CoverageGap::of_volume(volume);
                 gaps.insert(key(&gap), gap);
             } else if !volume.is_released {

@@ -51,6 +51,11 @@ impl CoverageGap {
             return Self::new(GapKind::ReleasedVolume, name, message, &remedy);
         }
 
+        if volume.backups_have_stopped {
+            let message = format!("the data of the claim {claim} gets no more backups");
+            return Self::new(GapKind::Claim, &claim, message, "`coracle backup setup` turns them on again.");
+        }
+
         let (why, remedy) = match &volume.place {
             DataPlace::Local => (String::new(), "`coracle backup now` takes one, or says why it cannot.".to_owned()),
             DataPlace::OtherPath(obstacle) => (

@@ -67,6 +67,7 @@ impl ClusterObjects {
         let names: HashSet<String> = volumes.into_iter().collect();
         for (name, volume) in &mut self.volumes {
             volume.has_backup = names.contains(name);
+            volume.backups_have_stopped = false;
         }
     }
 

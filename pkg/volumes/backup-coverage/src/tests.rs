@@ -71,6 +71,22 @@ fn a_claim_of_any_kind_is_covered_or_named() {
 }
 
 #[test]
+fn a_backup_counts_only_in_the_present_bucket_and_while_more_follow() {
+    let text = |is_expected, has_old_destination| {
+        let (_, mut object) = volume(json!({"local": {"path": "/data/disk"}}), "Bound");
+        object["metadata"]["annotations"] =
+            json!({"pv.kubernetes.io/provisioned-by": "rancher.io/local-path", volume_api::volume::NODE: "a"});
+        let mut local = volume_api::volume::LocalVolume::of(serde_json::from_value(object).unwrap()).unwrap();
+        local.record.backup.succeed(jiff::Timestamp::UNIX_EPOCH, Default::default());
+        (local.record.backup.is_expected, local.record.backup.has_old_destination) = (is_expected, has_old_destination);
+        Coverage::of(&cluster(&vec![("persistentvolumes", json!(local.to_object().unwrap()))])).to_string()
+    };
+    assert_eq!(text(true, false), "Claims with a backup: shop/data.\n");
+    assert!(text(true, true).contains("shop/data has no backup"));
+    assert!(text(false, false).contains("shop/data gets no more backups"));
+}
+
+#[test]
 fn only_its_own_claim_opts_a_volume_out() {
     for (namespace, count) in [("shop", 0), ("other", 1)] {
         let metadata = json!({"namespace": namespace, "name": "data", "annotations": {"coracle.io/backup": "none"}});
