@@ -34,6 +34,8 @@ async fn a_setup_can_be_repeated_and_its_file_is_enough() {
     let said = server.run(&format!("{} --recovery-key=second.key", setup_line(&bucket, "one"))).unwrap();
     assert!(said.contains("already had a recovery key"), "{said}");
 
+    assert!(server.run("backup test keys").unwrap_err().contains("keys is no recovery file"));
+
     let elsewhere = server.run("backup ls --data-dir=none").unwrap_err();
     assert!(elsewhere.contains("are in the bucket"), "{elsewhere}");
 
@@ -56,6 +58,9 @@ async fn a_setup_leaves_other_files_and_clusters_alone() {
     assert_refused(&second, "backup setup", "give the bucket's URL");
     assert_refused(&second, &setup_line(&bucket, "one"), "backups of another cluster");
     assert_refused(&second, &setup_line(&bucket, "two").replace(bucket::NAME, "typo"), "Create the bucket");
+    bucket.state().is_down = true;
+    assert_refused(&second, &setup_line(&bucket, "two"), "try again");
+    bucket.state().is_down = false;
     assert!(!file.exists());
 
     let of_first = fs::read_to_string(first.path("recovery.key")).unwrap();

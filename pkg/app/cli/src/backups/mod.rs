@@ -40,6 +40,7 @@ fn check_has_key(source: &SourceOptions) -> anyhow::Result<()> {
         _ if source.recovery_key.is_some() => Ok(()),
         None => bail!(ADVICE),
         Some(file) if source.bucket.etcd_s3 && !file.exists() => bail!("there is no file {}; {ADVICE}", file.display()),
+        Some(file) if source.bucket.etcd_s3 => bail!("{} is no recovery file; {ADVICE}", file.display()),
         Some(_) => Ok(()),
     }
 }

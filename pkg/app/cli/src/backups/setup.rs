@@ -15,6 +15,7 @@ use config::joining::AdminOptions;
 use config::offsite::BucketOptions;
 use config::recovery_file::{self, AUTHORITY, RecoveryFile, RecoverySettings, SECRETS_KEYS, bucket_url};
 use join::protocol::ClusterInfoResponse;
+use recovery::plan::objects::shell_word;
 use sorting::CollectTree as _;
 
 use super::key_file::KeyFile;
@@ -53,7 +54,7 @@ pub async fn run(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result
     let uploaded = taken.uploaded.context("the server does not use the bucket; `coracle status` says why")?;
     check_file_opens(&file.contents, &uploaded).await.context(again)?;
 
-    let name = options.recovery_key.display();
+    let name = shell_word(&options.recovery_key.to_string_lossy());
     println!("\nBackups are on. The recovery file is {}.", file.path.display());
     println!("Keep a copy away from the cluster, and keep it secret: a recovery needs this file and nothing else.");
     println!("  To test the backups:         coracle backup test {name}");
@@ -147,13 +148,15 @@ fn ask_for_keys(settings: &mut RecoverySettings) -> anyhow::Result<()> {
 async fn try_bucket(admin: &AdminOptions, settings: &RecoverySettings, is_in_use: bool) -> anyhow::Result<()> {
     let bucket = require_bucket(&BucketOptions::of(settings)?)?.impatient();
     let explain = |error: offsite::Error| {
+        let of_silence = error.is_temporary().then_some("Check the URL's host and port; if they are right, try again");
         let why = match error {
             offsite::Error::Bucket { why, .. } | offsite::Error::Unavailable { why, .. } => why,
             other => other.to_string(),
         };
+        let known = HINTS.iter().find(|(signs, _)| signs.iter().any(|sign| why.contains(sign)));
         let text = format!("{}: {why}", bucket_url(settings).unwrap_or_default());
-        match HINTS.iter().find(|(signs, _)| signs.iter().any(|sign| text.contains(sign))) {
-            Some((_, hint)) => anyhow!("{}. {hint}", text.trim_end_matches(['.', ':', ' '])),
+        match known.map(|(_, hint)| *hint).or(of_silence) {
+            Some(hint) => anyhow!("{}. {hint}", text.trim_end_matches(['.', ':', ' '])),
             None => anyhow!(text),
         }
     };
