@@ -8,16 +8,18 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::time::Instant;
 
 use rustic_core::DataId;
+use sorting::Sort as _;
 
 use crate::entry::FileStamp;
 use crate::error::{AtPath as _, Error, Result};
 use crate::fingerprint::{BLOCK_BYTES, Block, Fingerprint, FingerprintKey};
 use crate::freezer;
 use crate::meter::Meter;
-use crate::packer::BlobPacker;
+use crate::packer::{BlobPacker, in_parallel};
 use crate::repository::CHUNK;
 use crate::staging::{FileInUse, READ_BYTES, Stage, next_data};
 
@@ -95,29 +97,36 @@ impl<'a> BlockStage<'a> {
     }
 
     /// Stores the chunks that have changed since the last call. Nothing may be staged.
-    pub fn store(&mut self, source: &FileInUse, packer: &mut BlobPacker<'_>, meter: &Meter) -> Result<()> {
+    pub fn store(&mut self, source: &FileInUse, packer: &BlobPacker<'_>, meter: &Meter) -> Result<()> {
         let mut chunks = self.files.remove(&source.stamp.identity()).unwrap_or_default();
         let others: usize = self.files.values().map(BTreeMap::len).sum();
-        let mut buffer = vec![0; CHUNK_BYTES as usize];
+        let mut offsets = Vec::new();
         let mut from = 0;
         while let Some(offset) = next_chunk(&chunks, source, from)? {
-            if others + chunks.len() > CHUNKS_MAX {
+            if others + offsets.len() > CHUNKS_MAX {
                 return Err(Error::FreezeTooLong(freezer::LIMIT));
             }
+            offsets.push(offset);
+            from = offset + CHUNK_BYTES;
+        }
 
+        let key = &self.key;
+        let changed = in_parallel(&offsets, |&offset| {
             let length = chunk_length(&source.stamp, offset);
+            let mut buffer = vec![0; CHUNK_BYTES as usize];
             source.read(offset, &mut buffer)?;
             meter.throttle(length);
             meter.advance(length as u64);
 
-            let fingerprints = std::array::from_fn(|number| self.key.of(&blocks_of(&buffer)[number]));
-            if chunks.get(&offset).is_none_or(|known| known.fingerprints != fingerprints) {
-                let stored = Some((packer.add_chunk(&buffer[..length])?, length));
-                chunks.insert(offset, Box::new(KnownChunk { stored, fingerprints, staged: BTreeMap::new() }));
+            let fingerprints = std::array::from_fn(|number| key.of(&blocks_of(&buffer)[number]));
+            if chunks.get(&offset).is_some_and(|known| known.fingerprints == fingerprints) {
+                return Ok(None);
             }
-            from = offset + CHUNK_BYTES;
-        }
+            let stored = Some((packer.add_chunk(&buffer[..length])?, length));
+            Ok(Some((offset, Box::new(KnownChunk { stored, fingerprints, staged: BTreeMap::new() }))))
+        })?;
 
+        chunks.extend(changed.into_iter().flatten());
         self.files.insert(source.stamp.identity(), chunks);
         Ok(())
     }
@@ -163,29 +172,44 @@ impl<'a> BlockStage<'a> {
         &self,
         stamp: &FileStamp,
         present: Option<&FileInUse>,
-        packer: &mut BlobPacker<'_>,
+        packer: &BlobPacker<'_>,
         meter: &Meter,
     ) -> Result<Vec<DataId>> {
         let chunks = self.files.get(&stamp.identity());
         let mut zeros = None;
         let mut ids = Vec::new();
+        let mut changed = Vec::new();
         for offset in (0..stamp.size).step_by(CHUNK_BYTES as usize) {
             let length = chunk_length(stamp, offset);
             let known = chunks.and_then(|chunks| chunks.get(&offset));
             let stored = known.map_or(zeros, |chunk| chunk.stored.filter(|_| chunk.staged.is_empty()));
-            ids.push(match (stored, known) {
-                (Some((id, stored_length)), _) if stored_length == length => id,
-                (_, None) => zeros.insert((packer.add_chunk(&vec![0; length])?, length)).0,
-                (_, Some(chunk)) => {
-                    meter.throttle(length);
-                    let bytes = self.assemble(chunk, offset, length, present, packer)?;
-                    packer.add_chunk(&bytes[..length])?
-                }
-            });
+            match (stored, known) {
+                (Some((id, stored_length)), _) if stored_length == length => ids.push((offset, id)),
+                (_, None) => ids.push((offset, zeros.insert((packer.add_chunk(&vec![0; length])?, length)).0)),
+                (_, Some(chunk)) => changed.push((offset, length, chunk)),
+            }
         }
-        Ok(ids)
-    }
 
+        let staged = StagedBlocks { key: &self.key, file: &self.blocks, place: &self.stage.path };
+        ids.extend(in_parallel(&changed, |&(offset, length, chunk)| {
+            meter.throttle(length);
+            let bytes = staged.assemble(chunk, offset, length, present, packer)?;
+            Ok((offset, packer.add_chunk(&bytes[..length])?))
+        })?);
+        ids.sort_stable_by_key(|(offset, _)| *offset);
+        Ok(ids.into_iter().map(|(_, id)| id).collect())
+    }
+}
+
+/// The part of a [`BlockStage`] that threads can share.
+struct StagedBlocks<'a> {
+    key: &'a FingerprintKey,
+    file: &'a File,
+    /// For messages.
+    place: &'a Path,
+}
+
+impl StagedBlocks<'_> {
     /// The file usually still has the blocks that are not staged, which saves a download.
     fn assemble(
         &self,
@@ -209,14 +233,14 @@ impl<'a> BlockStage<'a> {
             bytes.extend_from_slice(&packer.read(id)?);
         }
         bytes.resize(padded, 0);
-        if self.patch(chunk, &mut bytes)? { Ok(bytes) } else { Err(Error::Changed(self.stage.path.clone())) }
+        if self.patch(chunk, &mut bytes)? { Ok(bytes) } else { Err(Error::Changed(self.place.to_owned())) }
     }
 
     /// Puts the staged blocks in. Returns whether all blocks are then those of the last update.
     fn patch(&self, chunk: &KnownChunk, bytes: &mut [u8]) -> Result<bool> {
         for (number, block) in bytes.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().enumerate() {
             if let Some(place) = chunk.staged.get(&number) {
-                self.blocks.read_exact_at(block, *place).at("read from", &self.stage.path)?;
+                self.file.read_exact_at(block, *place).at("read from", self.place)?;
             }
             if self.key.of(block) != chunk.fingerprints[number] {
                 return Ok(false);

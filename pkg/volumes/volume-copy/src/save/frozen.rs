@@ -22,7 +22,7 @@ use volume_api::job_thread::NICE;
 use super::{JobContext, SavedInstant, StoredList, VolumeSave, claims, with_hooks};
 use crate::archive::ContentSource;
 use crate::blocks::BlockStage;
-use crate::entry::FileEntry;
+use crate::entry::{FileEntry, FileStamp};
 use crate::error::{AtPath as _, Error, Result};
 use crate::freezer;
 use crate::manifest::{Manifest, ManifestWriter};
@@ -58,9 +58,17 @@ pub(super) fn save(
     let mut begun = Instant::now();
     let mut captures = volumes.iter().map(VolumeCapture::begin).collect::<Result<Vec<_>>>()?;
     for round in 1..=ROUNDS_MAX {
+        if begun.elapsed() < ROUND_SHORT {
+            for capture in &mut captures {
+                let large = capture.known_large_files_in_use()?;
+                capture.store_chunks(&large)?;
+            }
+            break;
+        }
+
         let changed = captures.iter().map(VolumeCapture::files_in_use).collect::<Result<Vec<_>>>()?;
         let bytes: u64 = changed.iter().map(|(bytes, _)| bytes).sum();
-        if round == ROUNDS_MAX || begun.elapsed() < ROUND_SHORT || bytes < STAGE_SMALL {
+        if round == ROUNDS_MAX || bytes < STAGE_SMALL {
             for (capture, (_, large)) in captures.iter_mut().zip(changed) {
                 capture.store_chunks(&large)?;
             }
@@ -162,6 +170,23 @@ impl<'a> VolumeCapture<'a> {
         Ok((bytes, large.finish()?))
     }
 
+    /// Needs no walk. The few files that have become large since a young base get copies on the stage.
+    fn known_large_files_in_use(&self) -> Result<Manifest> {
+        let mut known = self.base.manifest.read();
+        let mut large = ManifestWriter::new(&self.volume.stage.path)?;
+        while let Some(entry) = known.next_entry()? {
+            if BlockStage::suits(&entry.stamp)
+                && let Some(source) = self.open(&entry)?
+            {
+                let stamp = FileStamp::of(&rustix::fs::fstat(&source.file).at("read", &source.path)?);
+                if entry.is_hot || stamp != entry.stamp {
+                    large.push(&FileEntry { stamp, ..entry })?;
+                }
+            }
+        }
+        large.finish()
+    }
+
     fn store_chunks(&mut self, large: &Manifest) -> Result<()> {
         if large.entries == 0 {
             return Ok(());
@@ -169,11 +194,11 @@ impl<'a> VolumeCapture<'a> {
 
         let VolumeSave { repository, stage, context, .. } = self.volume;
         context.meter.begin("storing the files in use", large.bytes);
-        let mut packer = BlobPacker::new(repository)?;
+        let packer = BlobPacker::new(repository)?;
         let mut entries = large.read();
         while let Some(entry) = entries.next_entry()? {
             if let Some(source) = self.open(&entry)?.filter(|source| !stage.can_share(&source.file)) {
-                self.blocks.store(&source, &mut packer, &context.meter)?;
+                self.blocks.store(&source, &packer, &context.meter)?;
             }
         }
         packer.finish()
@@ -224,13 +249,13 @@ impl<'a> VolumeCapture<'a> {
     fn finish_large_files(&self, list: &Manifest, time: Timestamp) -> Result<SnapshotFile> {
         let VolumeSave { repository, context, .. } = self.volume;
         context.meter.begin("storing the files in use", 0);
-        let mut packer = BlobPacker::new(repository)?;
+        let packer = BlobPacker::new(repository)?;
         let mut files = Vec::new();
         let mut entries = list.read();
         while let Some(entry) = entries.next_entry()? {
             if entry.is_hot && self.blocks.has(&entry.stamp) {
                 let present = self.open(&entry)?;
-                let content = Some(self.blocks.finish(&entry.stamp, present.as_ref(), &mut packer, &context.meter)?);
+                let content = Some(self.blocks.finish(&entry.stamp, present.as_ref(), &packer, &context.meter)?);
                 let node = entry.node(time).at("describe", entry.path())?;
                 files.push((Path::new(TOP).join(entry.path()), Node { content, ..node }));
             }
