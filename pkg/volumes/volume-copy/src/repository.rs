@@ -261,7 +261,11 @@ impl VolumeRepository {
     /// A quick check by listings: whether this copy or a later one exists, and no pack is missing. It reads the other
     /// snapshots only if the record does not lead to the right one.
     pub fn has_files_for(&self, copy: &CompleteCopy) -> Result<bool> {
-        let serves = |it: &SnapshotFile| it.time.timestamp() >= copy.time && !it.tags.contains(DAMAGED);
+        let serves = |snapshot: &SnapshotFile| {
+            let found = dated(snapshot);
+            // The record's counter may be that of a standby copy that began during the backup.
+            (found.time == copy.time || found.counter() > copy.counter()) && !found.is_damaged
+        };
         let named = if is_id(&copy.file) { self.raw().read(FileKind::Snapshot, &copy.file)? } else { None };
         let named = named.and_then(|contents| self.raw().parse::<SnapshotFile>(&contents));
         let has_copy = named.iter().any(serves) || self.snapshots()?.iter().any(serves);

@@ -62,3 +62,21 @@ fn a_year_of_backups_levels_off_and_costs_the_status_no_more() {
     let most_bytes = spring.iter().map(|(.., bytes)| *bytes).max().unwrap();
     assert!(rest.iter().all(|(_, files, bytes)| *files <= most_files + 2 && *bytes < most_bytes * 11 / 10));
 }
+
+#[test]
+fn only_a_backup_with_a_higher_counter_stands_in_for_the_last_one() {
+    let mut nodes = Nodes::new();
+    let mut counter = None;
+    let [first, second, third] = [24, 0, -24].map(|hours| {
+        nodes.clock_offset = SignedDuration::from_hours(hours);
+        counter = Some(volume_api::counter::CopyCounter::after(counter, Timestamp::UNIX_EPOCH));
+        let Task::Save(mut task) = nodes.save_task(SavePurpose::Standby) else { unreachable!() };
+        task.volumes[0].description = serde_json::json!({"label": {"counter": counter}}).to_string();
+        CompleteCopy { time: nodes.run(&Task::Save(task), &drop).unwrap().time, counter, ..CompleteCopy::default() }
+    });
+
+    let repository = nodes.repository();
+    repository.delete(second.time).unwrap();
+    repository.delete(third.time).unwrap();
+    assert!(repository.has_files_for(&first).unwrap() && !repository.has_files_for(&second).unwrap());
+}
