@@ -89,6 +89,9 @@ pub struct VolumeRecord {
     /// A restore has guessed the node, and no pod has used the volume since.
     #[serde(skip_serializing_if = "is_default")]
     pub follows_pod: bool,
+    /// The last operation took a version that a person had chosen.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_chosen: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub granted: Option<GrantedBackup>,
     /// `coracle recover` keeps new pods away until the application has its objects too.

@@ -177,10 +177,12 @@ pub fn counterpart<'a>(facts: &'a ClusterFacts, claim: &ObjectKey, of: &ClaimVer
     list(facts, claim).into_iter().rfind(fits)
 }
 
-/// The data on this node that a restore or a promotion has replaced. On the volume's own node, only its last operation counts.
+/// The data on this node that a restore or a promotion has replaced. On the volume's own node, only its last operation counts,
+/// and no choice: repeating that must not take it back.
 pub fn replaced_on<'a>(facts: &'a ClusterFacts, volume: &LocalVolume, node: &str) -> Option<ClaimVersion<'a>> {
     let known = disks::known_version(facts, volume)?;
-    let is_last = |id: &str| volume.record.outcome.as_ref().is_some_and(|outcome| outcome.id == id);
+    let is_last =
+        |id: &str| !volume.record.is_chosen && volume.record.outcome.as_ref().is_some_and(|outcome| outcome.id == id);
     let is_replaced = |version: &ClaimVersion<'_>| {
         (version.node, version.volume) == (node, &volume.name)
             && version.set_aside_as().is_some_and(|id| !id.ends_with(UNDONE) && (node != volume.node || is_last(id)))

@@ -142,6 +142,7 @@ pub fn record_arrival(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, 
     record.granted = None;
     record.counter = record.counter.max(plan.state.counter);
     record.follows_pod = plan.state.follows_pod;
+    record.is_chosen = plan.state.is_chosen;
     record.fault = None;
     record.standby_node.take_if(|node| node == to);
     if let Some(failure) = &mut record.backup.failure {

@@ -49,6 +49,8 @@ fn way_back(hosts: &mut [Host]) -> anyhow::Result<()> {
 
     let said = app.volume("choose data-db-0 --node agent-1")?;
     app.expect("morning")?;
+    app.volume("choose data-db-0 --node agent-1")?;
+    app.expect("morning")?;
     let undo = said.split('`').find_map(|part| part.strip_prefix("coracle ")).context(said.clone())?;
     hosts[0].coracle(&format!("{undo} --yes"))?;
     app.expect("noon")?;
