@@ -20,6 +20,8 @@ use serde::{Deserialize, Serialize};
 pub const COPIES: &str = "_copies";
 pub const SET_ASIDE: &str = "_set-aside";
 pub const STAMPS: &str = "_stamps";
+/// Follows the ID of an operation in that of its activation.
+pub const DISPLACED: &str = "-displaced";
 /// The root of a hand-written volume, beside its directory.
 pub const ROOT: &str = ".coracle";
 

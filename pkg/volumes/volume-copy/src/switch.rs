@@ -11,7 +11,7 @@ use component_base::durable;
 use jiff::Timestamp;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, RenameFlags};
 use rustix::io::Errno;
-use volume_api::location::VolumeLocation;
+use volume_api::location::{DISPLACED, VolumeLocation};
 use volume_api::stamp::DataStamp;
 
 use crate::directory::{create_private_directory, lock_directory};
@@ -239,6 +239,10 @@ pub(crate) fn set_aside(location: &VolumeLocation, node: &str, id: &str) -> Resu
 
 pub(crate) fn put_back(location: &VolumeLocation, node: &str, id: &str) -> Result<()> {
     let _root = lock(location)?;
+    if hand_written::is_fixed(location) {
+        hand_written::undo_fill(location, &format!("{id}{DISPLACED}"))?;
+    }
+
     let live = DataPlace::live(location);
     let aside = DataPlace::set_aside(location, id);
     if aside.directory.is_dir() {
@@ -270,7 +274,7 @@ pub(crate) fn activate(
     // Tells a repetition that the directory in the slot is this copy.
     let mark = location.copies().join("activated");
     if hand_written::is_fixed(location) {
-        hand_written::fill(location, time, &mark, id)?;
+        hand_written::fill(location, time, id)?;
     } else if UnpackedState::read(location).complete == Some(time) {
         // The volume's own data is set aside by now.
         if location.is_hand_written() && slot.has_directory()? && hand_written::has_data(location)? {
@@ -290,7 +294,7 @@ pub(crate) fn activate(
 
 pub(crate) fn remove_copies(location: &VolumeLocation) -> Result<()> {
     if hand_written::is_fixed(location) {
-        hand_written::remove_inner_copy(location)?;
+        hand_written::remove_remains(location)?;
     }
 
     let copies = location.copies();

@@ -60,3 +60,34 @@ fn a_directory_that_cannot_be_renamed_is_only_filled() {
     assert!(matches!(nodes.unpack(time), Err(Error::Immovable(_))));
     assert!(matches!(switch::set_aside(&nodes.b, "b", "2"), Err(Error::Immovable(_))));
 }
+
+#[test]
+fn a_rollback_empties_a_filled_directory_and_nobody_gets_a_part() {
+    for is_whole in [false, true] {
+        let (nodes, _) = saved();
+        fs::write(nodes.file("log"), "rows").unwrap();
+        let time = nodes.save();
+        let disk = nodes.b.split().0.join("mounted");
+        fs::create_dir_all(&disk).and_then(|()| symlink(&disk, nodes.b.path())).unwrap();
+        let backup = Some(("v".to_owned(), Password::of_nodes()));
+        let task = UnpackTask { location: nodes.b.clone(), backup, time, is_urgent: true, ..UnpackTask::default() };
+        nodes.run(&Task::Unpack(task), &drop).unwrap();
+        switch::activate(&nodes.b, "b", "1-displaced", time, None).unwrap();
+
+        if is_whole {
+            switch::put_back(&nodes.b, "b", "2").unwrap();
+            assert!(holdings::live(&nodes.b).unwrap().is_some_and(|found| !found.held.is_empty));
+        } else {
+            // The state after a crash between two renames.
+            let record = nodes.b.copies().join("filled");
+            fs::write(&record, fs::read_to_string(&record).unwrap().replace("true", "false")).unwrap();
+            fs::remove_file(disk.join("log")).unwrap();
+            assert!(holdings::live(&nodes.b).unwrap().is_none());
+        }
+
+        fs::write(disk.join("theirs"), "").unwrap();
+        if is_whole { switch::put_back(&nodes.b, "b", "1") } else { switch::remove_copies(&nodes.b) }.unwrap();
+        assert_eq!(Vec::from_iter(fs::read_dir(&disk).unwrap().map(|it| it.unwrap().file_name())), ["theirs"]);
+        assert!(holdings::live(&nodes.b).unwrap().is_some());
+    }
+}

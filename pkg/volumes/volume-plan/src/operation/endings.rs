@@ -217,18 +217,21 @@ pub fn record_outcome(
         Some(OperationOutcome { id: id.to_owned(), time: facts.now, result, message: excerpt(message, 2000) });
 }
 
+/// Whether the operation may have set a directory aside, or filled a mount point.
+fn needs_put_back(volume: &LocalVolume, plan: &ClaimPlan) -> bool {
+    volume.is_closed() && (plan.state.has_directory || volume.is_hand_written() && plan.state.may_be_active)
+}
+
 pub fn roll_back(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
     let status = &operation.status;
     let mut effects = Vec::new();
     for plan in &status.claims {
         let Some(volume) = reserved(facts, operation, plan) else { continue };
-        if volume.is_closed()
-            && plan.state.has_directory
-            && plan.state.jobs_done == 0
-            && facts.is_reachable(&volume.node)
-        {
+        // A hand-written volume changes only on the node that gets the data.
+        let node = if volume.is_hand_written() { &plan.node } else { &volume.node };
+        if needs_put_back(volume, plan) && plan.state.jobs_done == 0 && facts.is_reachable(node) {
             let task = Task::PutBack { location: volume.location(), id: status.id.clone() };
-            return vec![Effect::job(volume, &volume.node, task)];
+            return vec![Effect::job(volume, node, task)];
         }
         effects
             .push(Effect::change(volume, |volume| record_rollback(facts, volume, &status.id, plan, &status.message)));
@@ -240,7 +243,7 @@ pub fn roll_back(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effec
 
 /// The upkeep finishes the rollback, because the nodes may be lost now.
 pub fn record_rollback(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, plan: &ClaimPlan, why: &str) {
-    if volume.is_closed() && plan.state.has_directory {
+    if needs_put_back(volume, plan) {
         volume.record.put_back.get_or_insert_with(|| id.to_owned());
     }
 

@@ -4,6 +4,7 @@ use client::Cached as _;
 use volume_api::files::RepositoryName;
 use volume_api::job::{ClaimName, CopyMethod, JobError, SavePurpose, SaveTask, Task, UnpackTask, VolumeToSave};
 use volume_api::keys::Password;
+use volume_api::location::DISPLACED;
 use volume_api::stamp::DataStamp;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{ClaimPlan, DataSource, OperationStep, VolumeOperation};
@@ -165,7 +166,7 @@ fn activating(id: &str, plan: &ClaimPlan, volume: &LocalVolume) -> Vec<PlannedJo
         }
         DataSource::Moved | DataSource::SetAside { .. } | DataSource::Standby { .. } | DataSource::Backup { .. } => {
             let time = unpack_task(plan, volume).time;
-            vec![Task::Activate { location, id: format!("{id}-displaced"), time, stamp: Some(stamp) }]
+            vec![Task::Activate { location, id: format!("{id}{DISPLACED}"), time, stamp: Some(stamp) }]
         }
     };
     tasks.into_iter().map(|task| PlannedJob::new(volume, &plan.node, task)).collect()

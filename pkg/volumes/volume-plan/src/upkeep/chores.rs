@@ -58,12 +58,14 @@ fn put_back(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -
     let job = Effect::job(volume, &volume.node, Task::PutBack { location: volume.location(), id: id.clone() });
     let done = Effect::change(volume, |volume| volume.record.put_back = None);
 
-    let is_waiting = facts.held(&volume.name).any(|(node, held)| {
-        let has_id = matches!(&held.role, DataRole::SetAside { id: own, .. } if own == id);
-        node == volume.node && has_id && !disks::is_outdated(facts, volume, node, held)
+    let aside = facts.held(&volume.name).find(|(node, held)| {
+        *node == volume.node && matches!(&held.role, DataRole::SetAside { id: own, .. } if own == id)
     });
+    let is_waiting = aside.is_some_and(|(node, held)| !disks::is_outdated(facts, volume, node, held));
     match verdict {
         _ if facts.is_unsupported(&volume.node) => Some(vec![job, done]),
+        // No report tells whose files a mount point has.
+        _ if volume.is_hand_written() && aside.is_none() => Some(vec![job, done]),
         // The job changes no object, so nothing else would bring the next sync.
         _ if is_waiting => Some(vec![job, Effect::Wait(std::time::Duration::ZERO)]),
         // Pods wait until the directory outranks the copy that was rolled back.
