@@ -7,7 +7,7 @@
 //! | `log/CLUSTER/FROM-TO-TIME.age` | A segment with the changes after one revision up to another, encrypted |
 //! | `checksums/CLUSTER/FROM-TO-TIME.CHECKSUM` | An empty object, written after the segment was read back |
 //! | `lines.json` | The administrator's choice between [`lines`] |
-//! | `volumes/NAME/` | The restic repository of a volume. `password.age` in it has its password, encrypted with age |
+//! | `volumes/NAME/` | The restic repository of a volume. `password.age` or `password-*.age` in it has its password, encrypted with age |
 //!
 //! Servers have only public keys, so they cannot read the bucket's snapshots. They [`check`] sizes and checksums.
 //!

@@ -11,13 +11,15 @@ use crate::{Bucket, Error, OffsiteTarget};
 
 const FOLDER: &str = "volumes";
 const PASSWORD: &str = "password.age";
-/// Names the recipients for which all passwords are encrypted.
+/// Its first line names the recipients of every [`PASSWORD`]. Each further line names those of the files beside them.
 const RECIPIENTS: &str = "recipients";
 
 /// Whether the present recovery keys open the passwords of the repositories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PasswordState {
     Current,
+    /// They open them through files of their own.
+    Beside,
     Outdated,
     /// Version 0.4.0 has not noted it.
     Unknown,
@@ -32,6 +34,11 @@ pub struct VolumeFolder {
 
 fn inside(path: &str) -> String {
     format!("{FOLDER}/{path}")
+}
+
+/// Where a cluster that may be a spare stores a password for one of its keys.
+fn password_beside(repository: &str, recipient: &AgeRecipient) -> String {
+    format!("{repository}/password-{}.age", recipient.fingerprint())
 }
 
 impl From<OffsiteTarget> for VolumeFolder {
@@ -110,16 +117,28 @@ impl VolumeFolder {
             return Ok(PasswordState::Current);
         }
 
+        let noted = self.noted_recipients().await?;
+        Ok(match noted.lines().position(|line| line == self.fingerprint()) {
+            Some(0) => PasswordState::Current,
+            Some(_) => PasswordState::Beside,
+            None if noted.is_empty() => PasswordState::Unknown,
+            None => PasswordState::Outdated,
+        })
+    }
+
+    async fn noted_recipients(&self) -> Result<String, Error> {
         match self.get(RECIPIENTS, None).await {
-            Ok(noted) if noted == self.fingerprint() => Ok(PasswordState::Current),
-            Ok(_) => Ok(PasswordState::Outdated),
-            Err(Error::NotFound(_)) => Ok(PasswordState::Unknown),
-            Err(error) => Err(error),
+            Err(Error::NotFound(_)) => Ok(String::new()),
+            noted => Ok(String::from_utf8_lossy(&noted?).into_owned()),
         }
     }
 
     pub async fn mark_passwords(&self, state: PasswordState) -> Result<(), Error> {
-        let text = if state == PasswordState::Current { self.fingerprint() } else { "changing".to_owned() };
+        let text = match state {
+            PasswordState::Current => self.fingerprint(),
+            PasswordState::Beside => format!("{}\n{}", self.noted_recipients().await?, self.fingerprint()),
+            PasswordState::Outdated | PasswordState::Unknown => "changing".to_owned(),
+        };
         self.put(RECIPIENTS, text.into()).await
     }
 
@@ -132,12 +151,37 @@ impl VolumeFolder {
 
     /// Lets the recovery key open a repository without the cluster.
     pub async fn put_password(&self, repository: &str, password: &str) -> Result<(), Error> {
-        let encrypted = keys::encrypt(&self.recipients, Vec::new(), |plain| plain.write_all(password.as_bytes()))?;
-        self.put(&format!("{repository}/{PASSWORD}"), encrypted.into()).await
+        self.put_encrypted(&format!("{repository}/{PASSWORD}"), &self.recipients, password).await
+    }
+
+    /// Like [`Self::put_password`], but shuts no other key out.
+    pub async fn put_password_beside(&self, repository: &str, password: &str) -> Result<(), Error> {
+        for recipient in self.recipients.iter() {
+            let path = password_beside(repository, recipient);
+            self.put_encrypted(&path, std::slice::from_ref(recipient), password).await?;
+        }
+        Ok(())
+    }
+
+    async fn put_encrypted(&self, path: &str, recipients: &[AgeRecipient], password: &str) -> Result<(), Error> {
+        let encrypted = keys::encrypt(recipients, Vec::new(), |plain| plain.write_all(password.as_bytes()))?;
+        self.put(path, encrypted.into()).await
     }
 
     pub async fn password(&self, repository: &str, key: &RecoveryKey) -> Result<String, Error> {
-        let path = format!("{repository}/{PASSWORD}");
-        key.open(self.location(&path), &self.get(&path, None).await?, |plain| Ok(std::io::read_to_string(plain)?))
+        let usual = self.open_password(&format!("{repository}/{PASSWORD}"), key).await;
+        if matches!(usual, Err(Error::WrongKey(_))) {
+            for recipient in key.recipients() {
+                match self.open_password(&password_beside(repository, &recipient), key).await {
+                    Err(Error::NotFound(_)) => {}
+                    found => return found,
+                }
+            }
+        }
+        usual
+    }
+
+    async fn open_password(&self, path: &str, key: &RecoveryKey) -> Result<String, Error> {
+        key.open(self.location(path), &self.get(path, None).await?, |plain| Ok(std::io::read_to_string(plain)?))
     }
 }

@@ -184,6 +184,19 @@ impl LineView {
         self.dropped.contains(&self.own.id)
     }
 
+    /// Whether this line is the only one, and too old for a copy whose original has merely been quiet.
+    fn has_taken_over(&self, now: Timestamp) -> bool {
+        self.own.began.is_none_or(|began| now.duration_since(began) > PROBATION)
+            && self.current.iter().all(|id| *id == self.own.id)
+    }
+
+    /// Whether this cluster may replace the passwords in the bucket. A copy may have another recovery key than its original.
+    pub fn owns_passwords(&self, now: Timestamp) -> bool {
+        !self.is_dropped()
+            && !self.branches.contains(&self.own.id)
+            && (self.own.earlier.is_empty() || self.has_taken_over(now))
+    }
+
     fn line_of<'a>(&'a self, backup: &'a DatedBackup) -> &'a String {
         backup.line().map_or(self.own.earlier.last().unwrap_or(&self.own.id), |line| &line.id)
     }
@@ -203,8 +216,7 @@ impl LineView {
 
         let others = backups.iter().zip(self.origins(backups)).filter(|(_, origin)| *origin != BackupOrigin::Own);
         let others: BTreeSet<&String> = others.map(|(it, _)| self.line_of(it)).chain(&self.dropped).collect_tree();
-        let inherits = self.own.began.is_some_and(|began| now.duration_since(began) > PROBATION)
-            && self.current.iter().all(|id| *id == self.own.id);
+        let inherits = self.own.began.is_some() && self.has_taken_over(now);
         let governs = |line: &String| *line == self.own.id || inherits && !others.contains(line);
         backups.iter().filter(|backup| governs(self.line_of(backup))).collect()
     }
@@ -264,6 +276,14 @@ pub(crate) mod tests {
         assert_eq!(view("ca").origins(&all), [Own, Own]);
         assert_eq!(LineView { dropped: ["b".into()].into(), ..view("ca") }.origins(&all), [Own, Dropped]);
         assert_eq!(LineView { branches: ["b".into()].into(), ..view("ca") }.origins(&all), [Own, Dropped]);
+    }
+
+    #[test]
+    fn a_restored_cluster_replaces_no_password_while_it_may_be_a_spare() {
+        let beside = |descent| LineView { current: ["a".into(), "b".into()].into(), ..view(descent) };
+        assert!(view("a").owns_passwords(hour(11)) && beside("a").owns_passwords(hour(11)));
+        assert!(!view("ba").owns_passwords(hour(11)) && view("ba").owns_passwords(hour(40)));
+        assert!(!beside("ba").owns_passwords(hour(40)));
     }
 
     #[test]

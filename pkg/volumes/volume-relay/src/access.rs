@@ -9,6 +9,7 @@ use volume_api::lines::BackupLabel;
 use volume_copy::{LockMode, RepositoryLock};
 
 use crate::locks::HeldLock;
+use crate::passwords::store_password;
 use crate::place::{BackupPlace, from_bucket};
 use crate::shelf::BackupShelf;
 
@@ -17,6 +18,7 @@ pub(crate) struct BackupAccess {
     /// The job reaches only these repositories.
     locks: HashMap<String, HeldLock>,
     may_write: bool,
+    owns_passwords: bool,
     /// The volumes whose password is stored once the backup has proven it, because the recipients may have changed.
     unproven: Vec<VolumeToSave>,
 }
@@ -24,7 +26,7 @@ pub(crate) struct BackupAccess {
 impl BackupAccess {
     /// It reaches nothing yet.
     pub fn new(shelf: BackupShelf) -> Self {
-        Self { shelf, locks: HashMap::new(), may_write: false, unproven: Vec::new() }
+        Self { shelf, locks: HashMap::new(), may_write: false, owns_passwords: false, unproven: Vec::new() }
     }
 
     /// Locks the task's repositories, and tells a backup its line.
@@ -42,6 +44,7 @@ impl BackupAccess {
         let SavePurpose::Backup { policy: Some(policy), .. } = &mut task.purpose else { return Ok(()) };
         policy.lines = self.shelf.lines().await?;
         self.may_write = true;
+        self.owns_passwords = policy.lines.owns_passwords(jiff::Timestamp::now());
 
         for volume in &mut task.volumes {
             let labelled = BackupLabel::attach(&volume.description, &self.shelf.lineage, policy.is_requested);
@@ -51,8 +54,7 @@ impl BackupAccess {
             let BackupPlace::Bucket(folder) = &self.shelf.place else { continue };
             if !folder.has_password(&volume.repository).await.map_err(from_bucket)? {
                 folder.put_password(&volume.repository, &volume.password.0).await.map_err(from_bucket)?;
-            } else if !policy.lines.is_dropped() && !policy.lines.branches.contains(&policy.lines.own.id) {
-                // A copy of the cluster may have other recipients, and must not shut the original's key out.
+            } else {
                 self.unproven.push(volume.clone());
             }
         }
@@ -88,7 +90,7 @@ impl BackupAccess {
     pub async fn store_proven_passwords(&self) -> Result<(), FileError> {
         let BackupPlace::Bucket(folder) = &self.shelf.place else { return Ok(()) };
         for volume in &self.unproven {
-            folder.put_password(&volume.repository, &volume.password.0).await.map_err(from_bucket)?;
+            store_password(folder, &volume.repository, &volume.password, self.owns_passwords).await?;
         }
         Ok(())
     }

@@ -36,3 +36,24 @@ async fn a_snapshot_that_names_no_keys_is_renewed() {
     world.replace_key();
     world.serve(None, eventually(async || world.is_in_bucket().await)).await;
 }
+
+#[tokio::test]
+async fn the_key_of_a_spare_opens_the_passwords_beside_that_of_the_original() {
+    use crate::{PasswordState, VolumeFolder};
+
+    let mut world = World::new().await;
+    let (original, first) = (VolumeFolder::from(world.offsite.clone()), world.key.clone());
+    original.put_password("r", "secret").await.unwrap();
+    original.mark_passwords(PasswordState::Current).await.unwrap();
+
+    world.replace_key();
+    let spare = VolumeFolder::from(world.offsite.clone());
+    assert!(matches!(spare.password("r", &world.key).await, Err(crate::Error::WrongKey(_))));
+    spare.put_password_beside("r", "secret").await.unwrap();
+    spare.mark_passwords(PasswordState::Beside).await.unwrap();
+
+    for (folder, key, state) in [(original, first, PasswordState::Current), (spare, world.key, PasswordState::Beside)] {
+        assert_eq!(folder.password("r", &key).await.unwrap(), "secret");
+        assert_eq!(folder.password_state().await.unwrap(), state);
+    }
+}
