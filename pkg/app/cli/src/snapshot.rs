@@ -50,6 +50,7 @@ pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Resu
                 let steps = RestoreStepPrinter::begin();
                 let mut found = source::read_and_warn(&source, &snapshots.directory()).await?;
                 revocations::keep(&mut found, &source).await;
+                crate::recover::hand_written::note_backups(&mut found.archive, &source, snapshots.directory()).await;
                 let SnapshotSource { path, archive, replaces } = found;
                 crate::set_aside::review_older(&snapshots.0.data_dir, "server", true)?;
                 restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)

@@ -126,6 +126,16 @@ pub fn objects_in_group(state: &mvcc::Snapshot, keys: pki::SecretKeys, group: &s
     objects.take_while(|stored| stored.key().starts_with(&prefix)).map(|stored| stored.decode()).collect()
 }
 
+/// The state with a changed object of the core group that has no namespace. Its labels and selectable fields must be the same.
+pub fn with_object(state: &mvcc::Snapshot, resource: &str, object: &Value) -> mvcc::Snapshot {
+    let mut changed = mvcc::SnapshotBuilder::from(state.clone());
+    if let Some(record) = state.get(format!("/registry/core/{resource}/{}", object.name()).as_bytes()) {
+        let new = storage::NewObject::encode(object, storage::SelectorAttributes::default());
+        changed.push(record.rewritten(record.attributes(), &new.body, new.stamp_at as usize));
+    }
+    changed.finish(state.revision().get())
+}
+
 fn describe(object: &Value) -> String {
     let separator = if object.namespace().is_empty() { "" } else { "/" };
     format!("{} {}{separator}{}", object.kind(), object.namespace(), object.name())

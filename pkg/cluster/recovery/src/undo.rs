@@ -336,6 +336,7 @@ impl<'a> UndoPlanner<'a> {
 
     async fn plan(&mut self, goal: &UndoGoal, id: &str) -> Result<(WritePlan, DataPlan), RecoveryError> {
         let mut objects = self.plan_objects(goal).await?;
+        crate::facts::hand_written::note_in_plan(self.context, self.running, &mut objects).await?;
         let request = objects.data_request(id, self.context.machine_is_off);
         let data = volumes::plan_claims(self.context, self.running, &request, &objects.new_volumes()).await?;
         objects.hold_workloads(goal, &self.live, &data.refilled());

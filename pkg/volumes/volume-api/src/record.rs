@@ -218,4 +218,7 @@ pub struct BackupDescription {
     pub is_fallback: bool,
     #[serde(default)]
     pub counter: Option<CopyCounter>,
+    /// See [`VolumeRecord::directory_born`].
+    #[serde(default)]
+    pub born: Option<Timestamp>,
 }

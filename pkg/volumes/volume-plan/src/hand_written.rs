@@ -5,12 +5,15 @@ use std::path::Path;
 
 use client::Cached as _;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use volume_api::catalogue::{BackupEntry, BackupOrigin};
 use volume_api::copy_rules::{backup_choice, wants_backups};
-use volume_api::hand_written::{BackupObstacle, path_of};
+use volume_api::hand_written::{BackupObstacle, OBSTACLE, path_of};
 use volume_api::inventory::{DataRole, HeldData};
 use volume_api::location::is_for_data;
+use volume_api::record::CompleteCopy;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{ClaimPlan, DataSource};
+use volume_binding::DATA_NODE;
 
 use crate::facts::ClusterFacts;
 use crate::refusal::Refusal;
@@ -59,6 +62,43 @@ pub fn backup_node<'a>(
         Some((node, _)) if users.iter().all(|(other, _)| other == node) => Ok(node),
         Some(_) => Err(BackupObstacle::SeveralNodes),
     }
+}
+
+/// A hand-written volume that Coracle has not noted yet, as it would be without a node and a record.
+pub fn candidate(object: &PersistentVolume) -> Option<LocalVolume> {
+    path_of(object)?;
+    let mut object = object.clone();
+    let annotations = object.metadata.annotations.get_or_insert_default();
+    annotations.remove(OBSTACLE);
+    let is_noted = annotations.insert(DATA_NODE.to_owned(), String::new()).is_some();
+    LocalVolume::of(object).ok().filter(|_| !is_noted)
+}
+
+/// The newest backup of this directory. An earlier object of the same name may have got it.
+pub fn newest_backup<'a>(volume: &LocalVolume, backups: &'a [BackupEntry]) -> Option<&'a BackupEntry> {
+    let is_own = |entry: &&BackupEntry| {
+        entry.description.location == volume.location()
+            && entry.origin != BackupOrigin::Dropped
+            && (volume.claim.name.is_empty() || entry.repository.claim == volume.claim)
+    };
+    backups.iter().filter(is_own).max_by_key(|entry| entry.counter())
+}
+
+/// Gives a [`candidate`] from a state before its first backup the node and the record that its backups describe. Its pods
+/// then wait for the data, as if the state were later. `None` if it has no backup.
+pub fn with_later_backups(mut volume: LocalVolume, backups: &[BackupEntry]) -> Option<LocalVolume> {
+    let newest = newest_backup(&volume, backups)?;
+    let counter = Some(newest.counter());
+    volume.node.clone_from(&newest.description.node);
+
+    let record = &mut volume.record;
+    record.version.clone_from(&newest.description.version);
+    record.directory_born = newest.description.born;
+    record.counter = counter;
+    record.backup.is_expected = true;
+    let last = CompleteCopy { time: newest.time, counter, bytes: newest.bytes, ..CompleteCopy::default() };
+    record.backup.succeed(newest.time, last);
+    Some(volume)
 }
 
 /// Gives a hand-written volume's own directory the stamp that it would have, and drops all others with that path.
@@ -134,6 +174,41 @@ mod tests {
             let claim = from_value(json!({"metadata": {"name": "db", "annotations": annotations}})).unwrap();
             let pods: Vec<Pod> = users.iter().map(pod).collect();
             assert_eq!(backup_node(&object(path), &claim, &pods, Some("pinned")), expected, "{choice:?} {users:?}");
+        }
+    }
+
+    #[test]
+    fn a_volume_from_before_its_first_backup_gets_no_blank_directory() {
+        let unnoted = |path: &str| {
+            let spec = json!({"hostPath": {"path": path}, "claimRef": {"namespace": "shop", "name": "db"}});
+            candidate(&from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap()).unwrap()
+        };
+        let volume = unnoted("/srv/a");
+        let description = json!({
+            "node": "a", "location": volume.location(), "volume": volume.object, "claim": PersistentVolumeClaim::default(),
+            "with": [], "version": {"cluster": "c"}, "born": Timestamp::UNIX_EPOCH,
+        });
+        let backups = [BackupEntry {
+            repository: volume.repository(),
+            id: "1".into(),
+            time: Timestamp::UNIX_EPOCH,
+            bytes: 1,
+            line: None,
+            origin: BackupOrigin::Own,
+            is_damaged: false,
+            description: from_value(description).unwrap(),
+        }];
+        assert!(with_later_backups(unnoted("/srv/b"), &backups).is_none());
+        assert!(candidate(&object("/srv/a")).is_none());
+
+        let volume = LocalVolume::of(with_later_backups(volume, &backups).unwrap().to_object().unwrap()).unwrap();
+        assert!(volume_api::gate::check_hand_written(&volume, Some("restored")).is_err());
+        for cluster in ["c", "restored"] {
+            let facts = ClusterFacts { cluster: cluster.into(), volumes: vec![volume.clone()], ..Default::default() };
+            let born = Some(Timestamp::MAX);
+            let blank =
+                HeldData { location: volume.location(), role: DataRole::Live, stamp: None, is_empty: true, born };
+            assert!(recognize(&facts, "a", blank).is_none());
         }
     }
 

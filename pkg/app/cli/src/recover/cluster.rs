@@ -56,6 +56,7 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
         restore::refuse_others(&others.members).context("only a --rehearsal may run beside the old cluster")?;
     }
 
+    recovery::facts::hand_written::note_in_state(&request.context, &mut found.archive).await?;
     let (plan, backups) = volumes::plan_state(&request.context, &found.archive, &own.name, request.time()).await?;
     let mut objects = objects_in(&found.archive.state, &keys);
     objects.set_backups(backups.entries.into_iter().map(|entry| entry.repository.volume));

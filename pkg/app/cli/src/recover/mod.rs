@@ -2,6 +2,7 @@
 
 mod cluster;
 mod give_up;
+pub mod hand_written;
 mod report;
 mod request;
 mod running;

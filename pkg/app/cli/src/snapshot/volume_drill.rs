@@ -48,7 +48,11 @@ pub struct VolumeDrill {
 impl VolumeDrill {
     /// `objects_of` returns the objects of a resource.
     pub fn of(objects_of: impl Fn(&str) -> Vec<Value>) -> Self {
-        let local = |object| LocalVolume::of(apimachinery::json::from_value(&object).ok()?).ok();
+        let local = |object| {
+            let object = apimachinery::json::from_value(&object).ok()?;
+            // A hand-written volume may have got its first backup after this state.
+            volume_plan::hand_written::candidate(&object).or_else(|| LocalVolume::of(object).ok())
+        };
         let is_key =
             |it: &Value| it["metadata"]["namespace"] == keys::NAMESPACE && it["metadata"]["name"] == keys::SECRET;
         Self {
@@ -88,7 +92,7 @@ impl VolumeDrill {
         for volume in bound {
             let checked = match newest_backup(volume, &contents, place) {
                 Ok(Some(copy)) => verify(place, &volume.repository(), &secret, copy).await.map(|()| copy),
-                Ok(None) if volume.record.is_excluded => continue,
+                Ok(None) if volume.record.is_excluded || volume.node.is_empty() => continue,
                 Ok(None) => {
                     notes.push(format!("the data of the claim {} has no backup", volume.claim));
                     continue;

@@ -185,7 +185,7 @@ pub fn key_secrets(client: &Client) -> Api<Secret> {
 }
 
 /// The backups as a running cluster sees them once it is unlocked.
-async fn backups(
+pub(super) async fn backups(
     context: &RecoveryContext,
     running: &RunningCluster,
     claims: &[ObjectKey],
@@ -215,7 +215,7 @@ async fn other_home(context: &RecoveryContext, running: &RunningCluster, secret:
     is_elsewhere.then(|| home.to_owned())
 }
 
-async fn list(
+pub(super) async fn list(
     context: &RecoveryContext,
     lineage: ClusterLine,
     secret: Option<Secret>,

@@ -154,6 +154,7 @@ impl World {
         let claim = self.store.claims.iter().find(|claim| volume.belongs_to(claim)).cloned();
         let facts = || ClusterFacts { backups: self.listing(), ..self.facts() };
         let description = BackupDescription {
+            born: None,
             node: volume.node.clone(),
             location: volume.location(),
             volume: volume.object.clone(),

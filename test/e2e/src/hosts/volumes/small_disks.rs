@@ -63,6 +63,8 @@ pub fn keep_all_data() -> anyhow::Result<()> {
         }
         run("a new recovery key opens all backups", &mut || new_key(&site, &admin.key, &new_recipient));
 
+        run("a snapshot does not know of the backups", &mut || forgetful_snapshot(&site));
+
         hosts[0].switch_off()?;
         run("hand-written volumes return on a blank machine", &mut || blank_machine(&admin));
         ensure!(failures.is_empty(), "these cases failed: {failures:?}");
@@ -220,6 +222,17 @@ fn new_key(site: &Site<'_>, key: &str, recipient: &str) -> anyhow::Result<()> {
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success() && !said.contains("claim"), "the key does not open all passwords: {said}");
     server.coracle(&format!("snapshot drill --recovery-key {key}")).map(drop)
+}
+
+/// As if it were from before the first backup of `plain`. Its pod only reads by now, so Coracle does not note it again.
+fn forgetful_snapshot(site: &Site<'_>) -> anyhow::Result<()> {
+    let mount =
+        json!([{"op": "add", "path": "/spec/template/spec/containers/0/volumeMounts/0/readOnly", "value": true}]);
+    site.k.run(&format!("-n plain patch statefulset db --type=json -p '{mount}'"))?;
+    site.k.run("-n plain rollout status statefulset db --timeout=90s")?;
+    site.k.run("annotate pv plain coracle.io/data-node- coracle.io/copies-")?;
+    site.k.until("get pv plain -o jsonpath={.metadata.annotations}", |all| all.contains("ReadOnly"))?;
+    site.hosts[0].coracle("snapshot save").map(drop)
 }
 
 fn blank_machine(admin: &Administrator) -> anyhow::Result<()> {

@@ -165,6 +165,7 @@ impl VolumeCopyController {
             is_last: volume.is_released(),
             is_fallback: false,
             counter: None,
+            born: volume.record.directory_born,
             node: volume.node.clone(),
             location: volume.location(),
             volume: PersistentVolume { metadata, spec: volume.object.spec.clone(), status: None },

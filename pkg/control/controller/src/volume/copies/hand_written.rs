@@ -5,15 +5,16 @@ use std::time::Duration;
 use client::{Api, Cached as _};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use kube::api::{ListParams, PostParams};
-use volume_api::hand_written::{self, BackupObstacle, OBSTACLE};
+use volume_api::hand_written::{BackupObstacle, OBSTACLE};
 use volume_api::inventory::{self, DataRole, InventoryRequest};
 use volume_api::stamp::DataVersion;
 use volume_api::volume::{LocalVolume, affinity_to};
-use volume_binding::DATA_NODE;
-use volume_plan::hand_written::backup_node;
+use volume_plan::ClusterFacts;
+use volume_plan::hand_written::{backup_node, candidate, newest_backup};
 
 use super::VolumeCopyController;
-use crate::skeleton::SyncResult;
+use super::jobs::StepError;
+use crate::skeleton::{Error, SyncResult};
 
 /// No event tells of a new directory.
 const RECHECK: Duration = Duration::from_secs(60);
@@ -22,15 +23,11 @@ impl VolumeCopyController {
     /// For a volume that is no [`LocalVolume`] yet.
     pub(super) async fn sync_adoption(&self, name: &str) -> SyncResult {
         let Some(object) = self.volumes.get("", name) else { return Ok(None) };
-        if self.settings.backups.is_none() || hand_written::path_of(&object).is_none() {
+        if self.settings.backups.is_none() {
             return Ok(None);
         }
 
-        let mut candidate = (*object).clone();
-        let annotations = candidate.metadata.annotations.get_or_insert_default();
-        annotations.insert(DATA_NODE.to_owned(), String::new());
-        annotations.remove(OBSTACLE);
-        let Some(volume) = LocalVolume::of(candidate).ok().filter(LocalVolume::is_bound) else { return Ok(None) };
+        let Some(volume) = candidate(&object).filter(LocalVolume::is_bound) else { return Ok(None) };
         let Some(claim) = self.claim_of(&volume).await? else { return Ok(None) };
 
         // The cache has no mounts.
@@ -46,7 +43,7 @@ impl VolumeCopyController {
 
         let mut wanted = (*object).clone();
         match &outcome {
-            Ok(volume) => wanted = volume.to_object()?,
+            Ok(volume) => wanted = self.with_earlier_directory(volume.clone()).await?.to_object()?,
             Err(why) => {
                 drop(wanted.metadata.annotations.get_or_insert_default().insert(OBSTACLE.into(), format!("{why:?}")))
             }
@@ -71,6 +68,26 @@ impl VolumeCopyController {
         volume.record.directory_born = held.born;
         volume.record.version = Some(DataVersion::after([], &self.settings.cluster, volume.epoch()));
         volume.record.backup.is_expected = true;
+        Ok(volume)
+    }
+
+    /// If the volume has backups of another directory, the next one fails until a person decides. Otherwise those of a blank
+    /// directory would push them out.
+    async fn with_earlier_directory(&self, mut volume: LocalVolume) -> Result<LocalVolume, Error> {
+        let mut facts = ClusterFacts::default();
+        match self.add_backups(&mut facts, std::slice::from_ref(&volume.claim)).await {
+            Ok(()) => {}
+            Err(StepError::Api(error)) => return Err(error),
+            Err(StepError::Outdated) => return Err(Error::Wait("the volume has changed")),
+            Err(StepError::Job(error)) => {
+                let text = format!("Cannot look for earlier backups: {error}");
+                self.tell(&volume, client::EventType::Warning, "BackupFailed", &text);
+                return Err(Error::Wait("the backups cannot be listed"));
+            }
+        }
+
+        let earlier = newest_backup(&volume, &facts.backups.entries).and_then(|backup| backup.description.born);
+        volume.record.directory_born = earlier.or(volume.record.directory_born);
         Ok(volume)
     }
 
