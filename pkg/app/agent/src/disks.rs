@@ -7,18 +7,21 @@ use std::time::Duration;
 
 use component_base::clock::until_beat;
 use component_base::task::spawn_blocking;
+use failover::node_faults::ONLY_VOLUMES_MARK;
 use rustix::io::Errno;
 use tokio::sync::watch;
 
 const INTERVAL: Duration = Duration::from_secs(20);
 const PATIENCE: Duration = Duration::from_secs(40);
 const PROBE: &str = "disk-check";
+const FULL: &str = "is full";
 
 #[derive(Clone)]
 pub(crate) struct NodeDirectories {
     /// Coracle owns this one, so it can hold an empty file.
     own: PathBuf,
     others: Vec<PathBuf>,
+    default_volume_root: PathBuf,
     /// The kubelet notes there where it keeps local volumes, whichever flag or ConfigMap has chosen the place.
     kubelet_dir: PathBuf,
 }
@@ -26,11 +29,16 @@ pub(crate) struct NodeDirectories {
 impl NodeDirectories {
     /// Users may put each of them on a disk of its own.
     pub fn of(data_dir: &Path, kubelet: &kubelet::Config) -> Self {
-        let mut others = vec![kubelet.root_dir.clone(), kubelet_base::names::POD_LOGS.into(), data_dir.join("storage")];
+        let mut others = vec![kubelet.root_dir.clone(), kubelet_base::names::POD_LOGS.into()];
         if let kubelet::RuntimeChoice::Private(containerd) = &kubelet.runtime {
             others.push(containerd.root.clone());
         }
-        Self { own: data_dir.join("agent"), others, kubelet_dir: kubelet.root_dir.clone() }
+        Self {
+            own: data_dir.join("agent"),
+            others,
+            default_volume_root: data_dir.join("storage"),
+            kubelet_dir: kubelet.root_dir.clone(),
+        }
     }
 
     /// The kernel announces no failure of a file system, so this has to look regularly.
@@ -56,17 +64,23 @@ impl NodeDirectories {
 
     fn check(&self, current: &watch::Sender<PathBuf>) -> Result<(), String> {
         current.send_replace(self.kubelet_dir.clone());
-        let volume_roots = kubelet::saved_volume_roots(&self.kubelet_dir);
+        let saved_roots = kubelet::saved_volume_roots(&self.kubelet_dir);
+        let of_node = [&self.own].into_iter().chain(&self.others).map(|directory| (directory, false));
+        let of_volumes = [&self.default_volume_root].into_iter().chain(&saved_roots).map(|directory| (directory, true));
 
-        for directory in [&self.own].into_iter().chain(&self.others).chain(&volume_roots) {
+        let mut outcome = Ok(());
+        for (directory, has_volumes) in of_node.chain(of_volumes) {
             current.send_replace(directory.clone());
-            if let Err(error) = check_directory(directory, *directory == self.own)
-                && let Some(fault) = describe(&error)
-            {
-                return Err(format!("the disk of {} {fault}", directory.display()));
+            let error = check_directory(directory, *directory == self.own).err();
+            let Some(fault) = error.as_ref().and_then(describe) else { continue };
+
+            let cause = format!("the disk of {} {fault}", directory.display());
+            if fault != FULL || !has_volumes {
+                return Err(cause);
             }
+            outcome = outcome.and(Err(cause + ONLY_VOLUMES_MARK));
         }
-        Ok(())
+        outcome
     }
 }
 
@@ -88,7 +102,7 @@ fn check_directory(directory: &Path, is_own: bool) -> io::Result<()> {
 fn describe(error: &io::Error) -> Option<&'static str> {
     match Errno::from_io_error(error)? {
         Errno::ROFS => Some("is read-only"),
-        Errno::NOSPC | Errno::DQUOT => Some("is full"),
+        Errno::NOSPC | Errno::DQUOT => Some(FULL),
         Errno::IO | Errno::UCLEAN | Errno::BADMSG | Errno::STALE | Errno::NOTCONN => Some("returns errors"),
         _ => None,
     }

@@ -54,6 +54,8 @@ pub const CHECK_OFF: &str = "Disabled";
 pub const CHECK_NOT_RUN: &str = "NotRun";
 /// In a condition's message, this comes before a remedy that only the node knows.
 pub const REMEDY_MARK: &str = " Remedy: ";
+/// Ends the message of [`DISK_UNWRITABLE`] if only a disk for local volumes is full. The pods of these volumes can run nowhere else.
+pub const ONLY_VOLUMES_MARK: &str = ", so new pods prefer other nodes";
 
 impl NodeFault {
     /// The cause and the remedy, from the message of the condition.
@@ -159,7 +161,11 @@ pub fn has(node: &Node, condition: &str) -> bool {
 impl NewPods {
     /// The strongest effect of the node's faults.
     pub fn on(node: &Node) -> Self {
-        of(node).map(|(fault, _)| fault.new_pods).max().unwrap_or(Self::Unaffected)
+        let effect = |(fault, condition): (&NodeFault, &NodeCondition)| match &condition.message {
+            Some(message) if message.ends_with(ONLY_VOLUMES_MARK) => Self::PreferOthers,
+            _ => fault.new_pods,
+        };
+        of(node).map(effect).max().unwrap_or(Self::Unaffected)
     }
 }
 
@@ -191,6 +197,15 @@ mod tests {
         let fault = machine("Broken", NewPods::Unaffected, "Look at NAME.");
         assert_eq!(fault.explain("a", "it fails"), ("it fails", "Look at a.".to_owned()));
         assert_eq!(fault.explain("a", "it fails. Remedy: Run `x`."), ("it fails", "Run `x`.".to_owned()));
+    }
+
+    #[test]
+    fn a_full_disk_for_volumes_still_takes_their_pods() {
+        let message = format!("the disk of /srv is full{ONLY_VOLUMES_MARK}");
+        let condition = json!({"type": DISK_UNWRITABLE, "status": "True", "message": message});
+        let full: Node = serde_json::from_value(json!({"status": {"conditions": [condition]}})).unwrap();
+        let sound = node(DISK_UNWRITABLE, "False");
+        assert_eq!(taint_effect(&full, || vec![&full, &sound]), Some("PreferNoSchedule"));
     }
 
     #[test]

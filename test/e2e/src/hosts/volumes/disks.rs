@@ -98,6 +98,7 @@ fn full_disk(hosts: &mut [Host]) -> anyhow::Result<()> {
 
     let snapshot = save(&hosts[0])?;
     restore(&mut hosts[0], &snapshot)?;
+    k.until("get node agent-1 -o jsonpath={.spec.taints}", |taints| taints.contains("coracle.io/faulty"))?;
     k.run("-n full delete pod db-0")?;
     expect(&hosts[0], "full", "precious")?;
     hosts[0].coracle(&format!("volume move -n full {CLAIM} --to server-1"))?;
@@ -108,8 +109,7 @@ fn full_disk(hosts: &mut [Host]) -> anyhow::Result<()> {
     hosts[1].run(&format!("umount --lazy {STORAGE}"))?;
 
     // New pods avoid the node until its next look at the disk.
-    let faults = r#"get node agent-1 -o 'jsonpath={.spec.taints}{.status.conditions[?(@.status=="True")].type}'"#;
-    k.until(faults, |found| !found.contains("NoSchedule") && !found.contains("DiskUnwritable")).map(drop)
+    k.until("get node agent-1 -o jsonpath={.spec.taints}", |taints| !taints.contains("NoSchedule")).map(drop)
 }
 
 fn spare(hosts: &mut [Host]) -> anyhow::Result<()> {
