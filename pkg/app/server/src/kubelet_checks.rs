@@ -38,12 +38,19 @@ struct CheckHistory {
     failures: u32,
     /// The node's heartbeat at the last failure.
     heartbeat: String,
+    /// The kubelet's address at the last failure.
+    endpoint: String,
     had_copies: bool,
 }
 
 impl CheckHistory {
     /// Returns whether the kubelet counts as unreachable. Without new heartbeats, the whole node is away.
-    fn note_failure(&mut self, heartbeat: &str) -> bool {
+    fn note_failure(&mut self, endpoint: &str, heartbeat: &str) -> bool {
+        if self.endpoint != endpoint {
+            endpoint.clone_into(&mut self.endpoint);
+            self.failures = 0;
+        }
+
         if self.heartbeat != heartbeat {
             heartbeat.clone_into(&mut self.heartbeat);
             self.failures = self.failures.saturating_add(1);
@@ -147,14 +154,14 @@ impl KubeletChecks {
         }
 
         let lease = config.registry.read("coordination.k8s.io", "leases", "kube-node-lease", node.name());
-        if !history.note_failure(lease.unwrap_or_default().str_at("spec/renewTime")) {
+        let endpoint = KubeletDialer::endpoint_of(node);
+        if !history.note_failure(&endpoint, lease.unwrap_or_default().str_at("spec/renewTime")) {
             return Ok(());
         }
         let tunnel = if machine.is_some() { "nor through its tunnel" } else { "and it has no tunnel" };
         let message = format!(
-            "the server {} gets no verified connection to the kubelet at TCP {}, {tunnel}; logs, exec and metrics fail",
-            config.name,
-            KubeletDialer::endpoint_of(node)
+            "the server {} gets no verified connection to the kubelet at TCP {endpoint}, {tunnel}; logs, exec and metrics fail",
+            config.name
         );
         self.set_condition(node, KUBELET_UNREACHABLE, Some(&message)).await
     }
@@ -209,7 +216,15 @@ mod tests {
     #[test]
     fn only_failures_between_heartbeats_count() {
         let mut history = CheckHistory::default();
-        let verdicts = ["1", "2", "2", "2", "3"].map(|heartbeat| history.note_failure(heartbeat));
+        let verdicts = ["1", "2", "2", "2", "3"].map(|heartbeat| history.note_failure("a:10250", heartbeat));
         assert_eq!(verdicts, [false, false, false, false, true]);
+    }
+
+    #[test]
+    fn failures_at_an_earlier_address_do_not_count() {
+        let mut history = CheckHistory::default();
+        let failures = [("a:10250", "1"), ("b:10250", "2"), ("b:10250", "3"), ("b:10250", "4")];
+        let verdicts = failures.map(|(endpoint, heartbeat)| history.note_failure(endpoint, heartbeat));
+        assert_eq!(verdicts, [false, false, false, true]);
     }
 }
