@@ -6,8 +6,10 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 /// The JSON of all pods of a batch. A request for a pod with thousands of tiny entries takes 200 times its size in memory.
 const BATCH_BYTES: usize = 128 << 10;
+/// The owner may be changed or deleted meanwhile, so a sync must end soon. The new pods start the next one.
+const BATCHES_MAX: usize = 10;
 
-/// Runs `call` `count` times in parallel batches of 1, 2, 4, …, and stops after the first batch with a failure.
+/// Runs `call` up to `count` times in parallel batches of 1, 2, 4, …, and stops after the first batch with a failure.
 pub(crate) async fn slow_start<F, Fut, E>(count: usize, template: Option<&PodTemplateSpec>, call: F) -> Result<(), E>
 where
     F: Fn() -> Fut,
@@ -18,7 +20,7 @@ where
 
     let mut left = count;
     let mut batch = 1;
-    while left > 0 {
+    for _ in 0..BATCHES_MAX {
         let size = batch.min(left);
         let outcomes = futures::future::join_all((0..size).map(|_| call())).await;
         outcomes.into_iter().collect::<Result<(), E>>()?;
@@ -54,12 +56,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn huge_pods_are_created_one_at_a_time() {
+    async fn huge_pods_are_created_one_at_a_time_and_few_in_a_sync() {
         let mut template = PodTemplateSpec::default();
         template.spec.get_or_insert_default().hostname = Some("x".repeat(BATCH_BYTES));
 
         let calls = Cell::new(0);
         let call = || std::future::ready(if calls.replace(calls.get() + 1) == 4 { Err("no") } else { Ok(()) });
         assert_eq!((slow_start(100, Some(&template), call).await, calls.get()), (Err("no"), 5));
+
+        calls.set(5);
+        assert_eq!((slow_start(500, Some(&template), call).await, calls.get()), (Ok(()), 5 + BATCHES_MAX));
     }
 }
