@@ -60,7 +60,7 @@ const STORE_REMEDY: &str = "`coracle store status` has the details. See \"Health
 const ABSENCE_REMEDY: &str = "Start that machine, or run `systemctl restart coracle` on it; `coracle status` there says why it \
     has stopped. If it is gone for good, run `coracle machine remove NAME`. If servers have new addresses, run \
     `coracle reconnect ADDRESS...` with them on this server.";
-const BACKUP_REMEDY: &str = "Remove the cause, then run `coracle snapshot save`. See docs/backup.md.";
+const BACKUP_REMEDY: &str = "Remove the cause, then run `coracle backup now`. See docs/backup.md.";
 
 fn serialize_failures<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok, S::Error> {
     failures(problems).serialize(serializer)

@@ -96,8 +96,8 @@ impl Plugin for StorageObjectInUseProtection {
         }
         if !volumes.is_empty() {
             (a.warn)(format!(
-                "node {} still holds the local volumes of {}; their pods wait until it joins again, or until `coracle volume \
-                 restore` or `coracle volume promote` brings the data to another node",
+                "node {} still holds the local volumes of {}; their pods wait until it joins again, or until \
+                 `coracle recover` brings the data to another node",
                 a.name,
                 volumes.join(", ")
             ));
