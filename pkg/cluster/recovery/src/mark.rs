@@ -1,11 +1,10 @@
 //! The annotation on a Namespace with which an interrupted recovery goes on. `coracle status` fails while it exists.
 
 use apimachinery::meta::ObjectExt as _;
-use backup_coverage::unfinished::{APPLICATION_MARK, NAMESPACE_MARK, command_of};
+use backup_coverage::unfinished::{NAMESPACE_MARK, command_of};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 
 use crate::plan::data::DataWish;
 use crate::plan::objects::{NAMESPACE, ObjectName, ObjectSet, annotation};
@@ -48,11 +47,7 @@ pub struct ApplicationMark {
 }
 
 impl ApplicationMark {
-    pub fn key(name: &ObjectName) -> String {
-        format!("{APPLICATION_MARK}{:.16x}", Sha256::digest(name.to_string()))
-    }
-
     pub fn read(namespace: &Value, name: &ObjectName) -> Option<Self> {
-        serde_json::from_str(annotation(namespace, &Self::key(name))).ok()
+        serde_json::from_str(annotation(namespace, &name.recovery_mark())).ok()
     }
 }

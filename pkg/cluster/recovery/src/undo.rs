@@ -191,7 +191,7 @@ impl Undo {
 
             let mark =
                 ApplicationMark { id, command, state: point.map(|it| (it.revision, it.time)), data: goal.data.clone() };
-            let mark = (ApplicationMark::key(&request.name), serde_json::to_string(&mark)?);
+            let mark = (request.name.recovery_mark(), serde_json::to_string(&mark)?);
             planner.finish(goal, origin, (objects, data), is_resumed, mark)
         })
     }

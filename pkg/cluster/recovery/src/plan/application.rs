@@ -107,6 +107,11 @@ impl Application {
         if self.name.kind == NAMESPACE { &self.name.name } else { &self.name.namespace }
     }
 
+    /// The Helm release that it is, or is a part of.
+    pub fn release(&self) -> Option<ObjectName> {
+        anchor(&self.objects, &self.name).and_then(helm::release_of)
+    }
+
     /// Changes with each change or deletion of one of its objects.
     pub fn digest(&self) -> String {
         let mut digest = Sha256::new();

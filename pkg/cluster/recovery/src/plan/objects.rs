@@ -13,6 +13,7 @@ use export::{Omission, SavedObject, built_in_kind};
 use import::switch;
 use jiff::Timestamp;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 /// The annotation of a workload that waits for its data.
 pub const STOPPED: &str = "coracle.io/stopped-by-recovery";
@@ -58,6 +59,11 @@ pub struct ObjectName {
 impl ObjectName {
     pub fn new(namespace: &str, kind: &str, name: &str) -> Self {
         Self { namespace: namespace.to_owned(), kind: kind.to_owned(), name: name.to_owned() }
+    }
+
+    /// The annotation that the namespace has during the recovery of this application.
+    pub fn recovery_mark(&self) -> String {
+        format!("{APPLICATION_MARK}{:.16x}", Sha256::digest(self.to_string()))
     }
 
     pub fn of(object: &Value) -> Self {

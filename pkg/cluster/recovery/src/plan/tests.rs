@@ -206,6 +206,58 @@ fn after_a_rollback_the_undo_takes_the_data_from_before_the_upgrade() {
 }
 
 #[test]
+fn a_second_attempt_at_an_upgrade_is_no_rollback() {
+    let mut shop = Shop::new();
+    for hostname in ["two", "one", "two", "one", "two", "one", "two"] {
+        shop.pass(60);
+        shop.patch("sts/orders", &json!({"spec": {"template": {"spec": {"hostname": hostname}}}}));
+    }
+    let goal = shop.goal("sts/orders");
+    assert_eq!(names(&shop.plan(&goal, &[]), SetBack), "statefulset/orders");
+    assert_eq!(goal.data, DataWish::Before(at(shop.now - 1)));
+}
+
+#[test]
+fn the_writes_of_a_recovery_are_no_change_to_undo() {
+    let mut shop = Shop::new();
+    let mark = |value: Value| json!({"metadata": {"annotations": {name("release/wiki").recovery_mark(): value}}});
+    let upgrade = |shop: &mut Shop, revision| {
+        shop.record(revision, "pending-upgrade");
+        shop.patch("deployment/wiki", &json!({"spec": {"template": {"spec": {"hostname": "two"}}}}));
+        shop.record(revision, "deployed");
+    };
+    let good = shop.live.get(&name("deployment/wiki")).unwrap().clone();
+    upgrade(&mut shop, 2);
+
+    shop.patch("/namespace/shop", &mark("{}".into()));
+    shop.record(3, "deployed");
+    shop.write(good);
+    shop.patch("/namespace/shop", &mark(Value::Null));
+    let recovered = shop.now;
+    upgrade(&mut shop, 4);
+
+    assert_eq!(shop.goal("release/wiki").data, DataWish::Before(at(recovered)));
+    assert_eq!(
+        shop.listed(),
+        [
+            "upgraded from revision 3: -n shop release/wiki",
+            "upgraded from revision 1: -n shop release/wiki --version 1000"
+        ]
+    );
+}
+
+#[test]
+fn the_undo_of_a_part_names_its_release() {
+    let mut shop = Shop::new();
+    let part = Application::find(&shop.live, &name("deployment/wiki")).unwrap();
+    shop.upgrade("deployment/wiki");
+
+    let notes = shop.plan(&UndoGoal::new(part, at(1000), DataWish::Before(at(1000))), &[]).notes;
+    assert!(matches!(&notes[..], [only] if only.contains("`coracle recover -n shop release/wiki`")), "{notes:?}");
+    assert_eq!(shop.plan(&shop.goal("release/wiki"), &[]).notes, [""; 0]);
+}
+
+#[test]
 fn between_two_snapshots_the_object_dates_its_change() {
     let mut shop = Shop::new();
     shop.now = 9000;

@@ -12,7 +12,7 @@ use sorting::{CollectTree as _, Sort as _};
 use volume_api::volume::{LocalVolume, OPERATION};
 use volume_binding::SELECTED_NODE;
 
-use super::application::Application;
+use super::application::{Application, anchor};
 use super::data::{DataRequest, DataWish, WantedClaim};
 use super::goal::UndoGoal;
 use super::helm;
@@ -98,6 +98,7 @@ impl WritePlan {
         if let (RELEASE, true, Some(present)) = (application.name.kind.as_str(), goal.sets_back, &present) {
             plan.delete_additions(goal, present);
         }
+        plan.note_release(application, live);
         plan.steps.sort_stable_by_key(|(_, object)| export::apply_order(built_in_kind(&object.body)));
         Ok(plan)
     }
@@ -192,6 +193,18 @@ impl WritePlan {
             } else {
                 self.steps.push((ObjectAction::Delete, prepare(&saved.plural, object, &present.objects)));
             }
+        }
+    }
+
+    /// Helm's next upgrade would bring the later version of a part of its release back.
+    fn note_release(&mut self, application: &Application, live: &ObjectSet) {
+        let name = &application.name;
+        let release = application.release().filter(|release| anchor(live, release).is_some());
+        if let Some(release) = release.filter(|_| self.does(ObjectAction::SetBack, name)) {
+            let command = release.command();
+            self.notes.push(format!(
+                "Helm keeps its later values for {name}; after a `helm upgrade`, run `{command}` instead"
+            ));
         }
     }
 

@@ -190,6 +190,14 @@ fn release(shop: &Shop<'_>) -> anyhow::Result<()> {
     shop.recover("release/wiki")?;
     shop.expect("wiki", "precious")?;
     ensure!(shop.recover("release/wiki")?.contains("has not changed"), "a repetition has work");
+
+    // The second attempt fails like the first.
+    shop.write("wiki", "later")?;
+    shop.back_up()?;
+    helm.run(&format!("upgrade wiki ./wiki --set migration={RUIN}"))?;
+    shop.expect("wiki", "ruined")?;
+    shop.recover("release/wiki")?;
+    shop.expect("wiki", "later")?;
     ensure!(
         helm.run("list")?.contains("deployed") && !helm.run("get values wiki")?.contains("ruined"),
         "Helm disagrees"

@@ -3,6 +3,8 @@
 //! One command changes several objects, and the log may have a state between any two of them. So the writes that follow
 //! each other closely make one change, which keeps the application as it was before the first.
 
+mod change;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -11,6 +13,8 @@ use export::{SavedObject, controller_of};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
+use self::change::REMOVAL_GAP;
+pub use self::change::{ApplicationChange, ChangeKind, StatePoint};
 use super::application::{Application, anchor};
 use super::data::DataWish;
 use super::goal::UndoGoal;
@@ -20,47 +24,14 @@ use super::objects::{
     substance,
 };
 
-const EDIT_GAP: SignedDuration = SignedDuration::from_secs(10);
-/// kubectl waits for each object, and pods take half a minute to end.
-const REMOVAL_GAP: SignedDuration = SignedDuration::from_secs(90);
 /// The time in which an operator answers the change of a custom resource.
 const OPERATOR_GAP: SignedDuration = SignedDuration::from_mins(10);
-/// A later return to an old version is an upgrade of its own.
-const ROLLBACK_GAP: SignedDuration = SignedDuration::from_hours(24);
 /// An older deletion may have been meant, so it returns only by its name.
 const MISTAKE_AGE_MAX: SignedDuration = SignedDuration::from_mins(15);
+/// The log has a state at least this often.
+const LOG_STEP_MAX: SignedDuration = SignedDuration::from_secs(30);
 const CHANGES_OF_ONE_MAX: usize = 5;
 const CHANGES_MAX: usize = 1000;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StatePoint {
-    pub revision: u64,
-    pub time: Timestamp,
-}
-
-/// The gravest kind is the greatest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ChangeKind {
-    Edited,
-    /// Its pods were replaced or Helm's hooks ran, which may have migrated the data.
-    Upgraded,
-    Deleted,
-}
-
-#[derive(Clone, Debug)]
-pub struct ApplicationChange {
-    pub before: Application,
-    /// The last state without the change. Its revision is the change's ID.
-    pub state: StatePoint,
-    /// The change is not older than this.
-    pub time: Timestamp,
-    pub kind: ChangeKind,
-    pub touched: BTreeSet<ObjectName>,
-    /// It has only deleted objects.
-    pub is_removal: bool,
-    /// The time of the first state with all of the change.
-    pub ended: Timestamp,
-}
 
 /// An object with its new value, or `None` after its deletion.
 pub type ObjectUpdate = (ObjectName, Option<Rc<SavedObject>>);
@@ -125,7 +96,8 @@ impl ChangeHistory {
         };
         let rolled = Vec::from_iter(updates.iter().filter(is_rolled).map(|(name, _)| name.clone()));
         let find = |(name, touched)| Some((Application::find(&self.objects, &name)?, touched));
-        let before: Vec<_> = touched.into_iter().filter_map(find).collect();
+        let mut before: Vec<_> = touched.into_iter().filter_map(find).collect();
+        before.retain(|(application, _)| !self.is_work_of_recovery(application, point));
         for (name, new) in updates {
             self.objects.set(name, new);
         }
@@ -133,6 +105,7 @@ impl ChangeHistory {
             self.applications.clear();
         }
 
+        before.retain(|(application, _)| !self.is_work_of_recovery(application, point));
         for (application, touched) in before {
             self.record(self.describe(application, touched, point.time));
         }
@@ -141,6 +114,16 @@ impl ChangeHistory {
         }
         self.since.get_or_insert(point.time);
         self.reached = point;
+    }
+
+    /// The writes of a recovery are no change to undo: that would bring the mistake back. A long step, as between two
+    /// snapshots, may have other writes too.
+    fn is_work_of_recovery(&self, application: &Application, step: StatePoint) -> bool {
+        let namespace = self.objects.get(&ObjectName::new("", NAMESPACE, application.namespace()));
+        let is_marked =
+            |name: &ObjectName| namespace.is_some_and(|it| !annotation(it, &name.recovery_mark()).is_empty());
+        step.time.duration_since(self.reached.time) <= LOG_STEP_MAX
+            && (is_marked(&application.name) || application.release().is_some_and(|release| is_marked(&release)))
     }
 
     /// The edit of a custom resource was an upgrade if its operator then gives a workload other pods.
@@ -240,7 +223,16 @@ impl ChangeHistory {
         };
         let is_removal = is_deleted || touched.iter().all(is_gone);
         let time = self.first_trace(&before, &touched).filter(|_| !is_removal).unwrap_or(self.reached.time).min(now);
-        ApplicationChange { before, state: self.reached, time, kind, touched, is_removal, ended: now }
+        ApplicationChange {
+            before,
+            state: self.reached,
+            time,
+            kind,
+            touched,
+            is_removal,
+            is_rollback: false,
+            ended: now,
+        }
     }
 
     /// Hours may lie between two snapshots, but the objects know when they were written. A workload's revisions also know
@@ -283,6 +275,9 @@ impl ChangeHistory {
         }
 
         let own = Vec::from_iter((0..self.changes.len()).filter(|at| self.changes[*at].before.name == name));
+        if let [.., earlier, last] = own[..] {
+            self.changes[last].is_rollback = self.changes[last].takes_back(&self.changes[earlier], &self.objects);
+        }
         if own.len() > CHANGES_OF_ONE_MAX {
             // Frequent edits must not push out an upgrade.
             let least = own[..CHANGES_OF_ONE_MAX].iter().min_by_key(|at| self.changes[**at].kind);
@@ -296,24 +291,7 @@ impl ChangeHistory {
     fn last_of(&self, name: &ObjectName) -> Option<&ApplicationChange> {
         let mut own = self.changes.iter().rev().filter(|change| change.before.name == *name);
         let last = own.next()?;
-        let has_present_pods = |change: &ApplicationChange| {
-            let mut workloads = change.before.own.iter().filter(|it| it.is_workload() && !it.is_short_lived());
-            workloads.all(|it| {
-                change
-                    .before
-                    .objects
-                    .get(it)
-                    .zip(self.objects.get(it))
-                    .is_some_and(|(old, new)| has_same_pods(old, new))
-            })
-        };
-        let is_rolled_back = |earlier: &&ApplicationChange| {
-            [earlier.kind, last.kind] == [ChangeKind::Upgraded; 2]
-                && last.ended.duration_since(earlier.ended) <= ROLLBACK_GAP
-                && has_present_pods(earlier)
-                && !has_present_pods(last)
-        };
-        Some(own.next().filter(is_rolled_back).unwrap_or(last))
+        Some(own.next().filter(|_| last.is_rollback).unwrap_or(last))
     }
 
     /// The goal that undoes the change with this ID, or the last one. The data goes back only to before an upgrade: after
@@ -371,35 +349,5 @@ impl ChangeHistory {
         };
         let has_successor = self.objects.within(&last.before.name.namespace).any(is_successor);
         (is_alone && is_recent && !has_successor && last.state.revision >= recovered).then_some(last)
-    }
-}
-
-impl ApplicationChange {
-    fn continues(&self, last: &Self) -> bool {
-        let is_new_revision = self.before.name.kind == RELEASE && self.kind == ChangeKind::Upgraded;
-        let gap = if self.is_removal { REMOVAL_GAP } else { EDIT_GAP };
-        self.is_removal == last.is_removal
-            && !is_new_revision
-            && self.touched.is_disjoint(&last.touched)
-            && self.ended.duration_since(last.ended) <= gap
-    }
-
-    /// Such as `deleted`, or `service/wiki changed`.
-    pub fn summary(&self) -> String {
-        let verb = match self.kind {
-            ChangeKind::Deleted => return "deleted".to_owned(),
-            ChangeKind::Upgraded => {
-                let record = anchor(&self.before.objects, &self.before.name).filter(|it| helm::is_record(it));
-                return record
-                    .map_or("upgraded".to_owned(), |it| format!("upgraded from revision {}", helm::revision(it)));
-            }
-            ChangeKind::Edited if self.is_removal => "deleted",
-            ChangeKind::Edited => "changed",
-        };
-        match Vec::from_iter(&self.touched)[..] {
-            [only] if *only == self.before.name => verb.to_owned(),
-            [only] => format!("{only} {verb}"),
-            _ => format!("{} objects {verb}", self.touched.len()),
-        }
     }
 }
