@@ -16,7 +16,10 @@ Examples:
     coracle recover --recovery-key recovery.key
   Undo `helm uninstall wiki`. The other applications keep all their data:
     coracle recover -n shop release/wiki --recovery-key recovery.key
-  Undo an upgrade with a bad migration, in the objects and in the data:
+  Undo an upgrade with a bad migration. The data goes back to its last backup, so take one before you upgrade:
+    coracle backup now -n shop
+    coracle recover -n shop release/wiki --recovery-key recovery.key
+  The same without Helm:
     coracle recover -n shop deployment/wiki --recovery-key recovery.key
   List the versions of a claim's data, and take one:
     coracle recover -n shop pvc/data

@@ -58,7 +58,8 @@ pub enum BackupStatus {
 pub const UNNAMED: &str = "(this server)";
 const STORE_REMEDY: &str = "`coracle store status` has the details. See \"Health of the store\" in docs/backup.md.";
 const ABSENCE_REMEDY: &str = "Start that machine, or run `systemctl restart coracle` on it; `coracle status` there says why it \
-    has stopped. If it is gone for good, run `coracle machine remove NAME`. If servers have new addresses, run \
+    has stopped. If it is gone for good, run `coracle machine remove NAME`. Once it is off, `coracle recover --machine-is-off` \
+    starts the pods of its local volumes elsewhere, from their copies or backups. If servers have new addresses, run \
     `coracle reconnect ADDRESS...` with them on this server.";
 const BACKUP_REMEDY: &str = "Remove the cause, then run `coracle backup now`. See docs/backup.md.";
 

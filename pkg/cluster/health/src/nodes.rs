@@ -17,7 +17,8 @@ use serde::Serialize;
 
 const READ_LOG: &str = "Read the log on NAME: `journalctl --unit=UNIT --lines=50`.";
 const ABSENCE_REMEDY: &str = "Start that machine, or run `systemctl restart UNIT` on it. It must reach a server's API port, \
-    TCP 6443 by default. If it is gone for good, run `coracle machine remove NAME`.";
+    TCP 6443 by default. If it is gone for good, run `coracle machine remove NAME`. Once it is off, \
+    `coracle recover --machine-is-off` starts the pods of its local volumes elsewhere, from their copies or backups.";
 const NAMED_MAX: usize = 5;
 
 /// Kubernetes' conditions that are true for a fault, with their areas and remedies.

@@ -42,7 +42,7 @@ pub enum RecoveryError {
     )]
     YoungNamespace(String),
     #[error(
-        "no backup has {name} in the namespace {namespace}; `coracle recover --dry-run` lists the recent deletions"
+        "no backup has {name} in the namespace {namespace}; check its name and -n. `coracle recover --dry-run` lists the recent deletions of all namespaces"
     )]
     UnknownApplication { namespace: String, name: String },
     #[error("{name} has no change with the ID {id:?}; `coracle recover --dry-run` lists the recent ones")]

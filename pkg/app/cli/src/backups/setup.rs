@@ -58,6 +58,7 @@ pub async fn run(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result
     println!("\nBackups are on. The recovery file is {}.", file.path.display());
     println!("Keep a copy away from the cluster, and keep it secret: a recovery needs this file and nothing else.");
     println!("  To test the backups:         coracle backup test {name}");
+    println!("  Before a risky upgrade:      coracle backup now");
     println!("  To recover a blank machine:  coracle recover {name}");
     taken.volumes
 }
