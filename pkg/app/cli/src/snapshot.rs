@@ -1,6 +1,7 @@
 //! `coracle snapshot`: over the API if the server runs, otherwise directly in its directory.
 
 pub(crate) mod drill;
+mod hand_written;
 mod lines;
 pub(crate) mod revocations;
 pub(crate) mod source;
@@ -35,7 +36,10 @@ use self::source::{SnapshotSource, name_in, open_bucket};
 use crate::admin;
 use crate::restore::{RestoreStepPrinter, format_time, restore_archive};
 
-pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+pub fn run(
+    arguments: SnapshotArguments,
+    observer: Box<dyn recovery::RecoveryObserver>,
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let snapshots = ServerSnapshots(arguments.directory);
         let guarded = |bucket: BucketOptions| bucket.for_data_dir(&snapshots.0.data_dir);
@@ -50,7 +54,7 @@ pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Resu
                 let steps = RestoreStepPrinter::begin();
                 let mut found = source::read_and_warn(&source, &snapshots.directory()).await?;
                 revocations::keep(&mut found, &source).await;
-                crate::recover::hand_written::note_backups(&mut found.archive, &source, snapshots.directory()).await;
+                hand_written::note_backups(&mut found.archive, &source, snapshots.directory(), observer).await;
                 let SnapshotSource { path, archive, replaces } = found;
                 crate::set_aside::review_older(&snapshots.0.data_dir, "server", true)?;
                 restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)

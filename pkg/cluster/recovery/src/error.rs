@@ -6,8 +6,6 @@ use std::path::PathBuf;
 use backup_coverage::unfinished::way_out;
 use client::ObjectKey;
 
-use crate::plan::objects::ObjectName;
-
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     #[error("{}", explain(.0))]
@@ -59,8 +57,8 @@ pub enum RecoveryError {
     ClaimInUse { claim: ObjectKey, user: String },
     #[error("the {0} exists; choose another namespace")]
     Occupied(String),
-    #[error("an operator makes {name} from {owner}; `{}` takes both back", .owner.command())]
-    Operated { name: String, owner: ObjectName },
+    #[error("an operator makes {name} from {owner}; `{command}` takes both back")]
+    Operated { name: String, owner: String, command: String },
     #[error("a record of Helm for {0} cannot be read")]
     HelmRecord(String),
 

@@ -160,7 +160,8 @@ impl Undo {
             let mut planner = UndoPlanner::new(context, running).await?;
             let owner = planner.live.get(&request.name).and_then(operator_of).filter(|it| planner.live.has(it));
             if let (Some(owner), true) = (owner, request.name.is_workload() && request.into.is_none()) {
-                return Err(RecoveryError::Operated { name: request.name.to_string(), owner });
+                let (name, command) = (request.name.to_string(), owner.command());
+                return Err(RecoveryError::Operated { name, owner: owner.to_string(), command });
             }
 
             let command = request.command();

@@ -2,7 +2,6 @@
 
 mod cluster;
 mod give_up;
-pub mod hand_written;
 mod report;
 mod request;
 mod running;
@@ -14,6 +13,7 @@ use config::recover::RecoverOptions;
 use futures::future::LocalBoxFuture;
 use recovery::effects::journal::RecoveryJournal;
 
+pub use self::report::TerminalObserver;
 use self::request::RecoveryRequest;
 
 pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {

@@ -6,16 +6,20 @@ use std::time::Duration;
 use anyhow::Context as _;
 use backup::Archive;
 use config::offsite::{SourceOptions, read_recovery_key};
-use recovery::RecoveryContext;
 use recovery::facts::hand_written::{has_candidates, note_in_state};
+use recovery::{RecoveryContext, RecoveryObserver};
 
-use super::report::TerminalObserver;
-use crate::snapshot::source::open_bucket;
+use super::source::open_bucket;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A restore from a file must work without the bucket, so it only warns.
-pub async fn note_backups(archive: &mut Archive, source: &SourceOptions, snapshots: PathBuf) {
+pub async fn note_backups(
+    archive: &mut Archive,
+    source: &SourceOptions,
+    snapshots: PathBuf,
+    observer: Box<dyn RecoveryObserver>,
+) {
     if !has_candidates(archive) {
         return;
     }
@@ -28,7 +32,7 @@ pub async fn note_backups(archive: &mut Archive, source: &SourceOptions, snapsho
             line: source.line,
             secret_key_file: None,
             machine_is_off: false,
-            observer: Box::new(TerminalObserver),
+            observer,
         };
         Ok(tokio::time::timeout(PATIENCE, note_in_state(&context, archive)).await.context("no answer")??)
     };
