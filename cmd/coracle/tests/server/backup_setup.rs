@@ -34,7 +34,8 @@ async fn a_setup_can_be_repeated_and_its_file_is_enough() {
     let said = server.run(&format!("{} --recovery-key=second.key", setup_line(&bucket, "one"))).unwrap();
     assert!(said.contains("already had a recovery key"), "{said}");
 
-    assert!(server.run("backup test keys").unwrap_err().contains("keys is no recovery file"));
+    let other_file = server.run("backup test keys --data-dir=encrypted").unwrap_err();
+    assert!(other_file.contains("keys is no recovery file"), "{other_file}");
 
     let elsewhere = server.run("backup ls --data-dir=none").unwrap_err();
     assert!(elsewhere.contains("are in the bucket"), "{elsewhere}");
