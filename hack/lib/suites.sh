@@ -47,7 +47,7 @@ suite install-cargo source 35 '' 'test/released/from-source install'
 suite upgrade-node files 1 'OLD_RELEASE DIST_ARCHIVE' 'test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
 suite upgrade-fleet binary 10 'OLD_BINARY micromamba cgroup-v1 programs' \
     'CORACLE_PREVIOUS_BINARY=$OLD_BINARY test/cluster/fleet fleet_comes_from_one_file'
-suite last-release binary 20 '' 'test/released/last-release'
+suite last-release binary 22 '' 'test/released/last-release'
 
 suite ci-scenarios binary 20 '' 'hack/test --e2e'
 
