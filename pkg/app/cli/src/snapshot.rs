@@ -50,11 +50,12 @@ pub fn run(
             SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
                 snapshots.prune(&name, snapshot_retention, open_bucket(&guarded(bucket))?).await
             }
-            SnapshotCommand::Restore(source) => {
+            SnapshotCommand::Restore { secrets_encryption_key_file: key_file, source } => {
                 let steps = RestoreStepPrinter::begin();
                 let mut found = source::read_and_warn(&source, &snapshots.directory()).await?;
                 revocations::keep(&mut found, &source).await;
-                hand_written::note_backups(&mut found.archive, &source, snapshots.directory(), observer).await;
+                hand_written::note_backups(&mut found.archive, &source, snapshots.directory(), key_file, observer)
+                    .await;
                 let SnapshotSource { path, archive, replaces } = found;
                 crate::set_aside::review_older(&snapshots.0.data_dir, "server", true)?;
                 restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)

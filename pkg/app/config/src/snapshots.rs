@@ -129,7 +129,13 @@ pub enum SnapshotCommand {
         bucket: BucketOptions,
     },
     /// Restore the cluster from a snapshot; no server may be running on this machine
-    Restore(SourceOptions),
+    Restore {
+        /// The servers' file with keys for Secrets, if they have one
+        #[arg(long, value_name = "FILE")]
+        secrets_encryption_key_file: Option<PathBuf>,
+        #[command(flatten)]
+        source: SourceOptions,
+    },
     /// Print the objects of a snapshot as YAML for kubectl apply, with the Secrets in plain text
     Export {
         /// Only this namespace and its objects

@@ -18,6 +18,7 @@ pub async fn note_backups(
     archive: &mut Archive,
     source: &SourceOptions,
     snapshots: PathBuf,
+    secret_key_file: Option<PathBuf>,
     observer: Box<dyn RecoveryObserver>,
 ) {
     if !has_candidates(archive) {
@@ -30,7 +31,7 @@ pub async fn note_backups(
             bucket: open_bucket(&source.bucket)?,
             key: source.recovery_key.as_deref().map(read_recovery_key).transpose()?,
             line: source.line,
-            secret_key_file: None,
+            secret_key_file,
             machine_is_off: false,
             observer,
         };
