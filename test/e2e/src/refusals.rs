@@ -8,8 +8,6 @@ use anyhow::ensure;
 const EXPECTED: &[(&str, &[&str])] = &[
     // A node asks for the token of a pod that a test has just deleted by force, or while the node was off.
     ("", &["/token\"", "no relationship found"]),
-    // Two servers create this Service at once. As in Kubernetes, the address is checked before the name.
-    ("", &["kube-dns", "provided IP is already allocated"]),
     ("conformance", &["replicas-quota-exceeded/pods", "exceeded quota"]),
     ("volumes_survive_kills", &["/volumeoperations/", "the test holds this step"]),
     ("a_power_cut_is_predicted", &["/limited/pods", "exceeded quota"]),

@@ -54,7 +54,7 @@ where
 
 fn report(method: &Method, path: &str, code: u16, body: &[u8]) {
     let status: Status = json::from_slice(body).unwrap_or_default();
-    if lost_race_with_deletion(&status) {
+    if lost_race_with_deletion(&status) || lost_race_for_address(&status) {
         return;
     }
     metrics::refused_write(method.as_str(), code);
@@ -90,9 +90,27 @@ fn lost_race_with_deletion(status: &Status) -> bool {
     causes.any(|cause| cause.reason == "NamespaceTerminating" || cause.field == "metadata.uid")
 }
 
+/// As in Kubernetes, a Service's address is checked before its name, so the later of two equal requests gets no 409.
+fn lost_race_for_address(status: &Status) -> bool {
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    causes.any(|cause| cause.field == "spec.clusterIPs" && cause.message.ends_with("provided IP is already allocated"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_taken_address_is_a_lost_race_but_a_wrong_one_is_not() {
+        let refusal = |why: &str| {
+            let message = format!(r#"Invalid value: ["10.43.0.10"]: failed to allocate IP 10.43.0.10: {why}"#);
+            let causes = [serde_json::json!({ "field": "spec.clusterIPs", "message": message })];
+            json::from_value::<Status>(&serde_json::json!({ "details": { "causes": causes } })).unwrap()
+        };
+
+        assert!(lost_race_for_address(&refusal("provided IP is already allocated")));
+        assert!(!lost_race_for_address(&refusal("the provided network does not match the current range")));
+    }
 
     #[test]
     fn the_log_gets_fields_and_rules_but_no_values() {

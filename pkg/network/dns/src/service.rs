@@ -79,12 +79,17 @@ pub fn run(config: DnsServiceConfig) -> BoxFuture<'static, ()> {
             holders: holders.store(),
             endpoints: endpoints.store(),
         };
+        let mut has_failed = false;
         loop {
             changed.notified().await;
             tokio::time::sleep(SPREAD.mul_f32(rand::random())).await;
-            if let Err(error) = sync(&config, &seen).await {
-                let is_conflict = matches!(&error, kube::Error::Api(status) if status.code == 409);
-                if !is_conflict && client::should_log(NAME) {
+            let outcome = sync(&config, &seen).await;
+            let is_retry = std::mem::replace(&mut has_failed, outcome.is_err());
+            if let Err(error) = outcome {
+                // Another server was faster. For a new Service, that gives 422 for the address, but only once.
+                let code = if let kube::Error::Api(status) = &error { status.code } else { 0 };
+                let has_lost_race = code == 409 || (code == 422 && !is_retry);
+                if !has_lost_race && client::should_log(NAME) {
                     tracing::warn!(cause = raw::root_cause(&error), "cannot update the Service kube-dns; retrying");
                 }
                 // The next change or the end of this time, whichever comes first.
