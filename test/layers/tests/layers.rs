@@ -24,7 +24,6 @@ const LAYERS: &[(u8, &[&str])] = &[
             "netlink",
             "nft",
             "cel",
-            "sorting",
         ],
     ),
     (
@@ -79,9 +78,6 @@ const LAYERS: &[(u8, &[&str])] = &[
 /// The directories of `pkg`, lowest first. A directory may only depend on those of earlier rows.
 const DIRECTORIES: &[&[&str]] =
     &[&["base"], &["store"], &["api"], &["network", "volumes"], &["control", "node"], &["cluster"], &["app"]];
-
-/// Depends on no crate of ours, so every crate may use it.
-const FOR_ALL: &str = "sorting";
 
 /// Other crates of layer 0 may use its basic machinery.
 const EXCEPTIONS: &[(&str, &str)] = &[
@@ -195,7 +191,7 @@ fn crates_depend_only_on_lower_layers() {
         let Some(own) = layers.get(package.as_str()) else { continue };
         for need in &needs {
             let Some(other) = layers.get(need.as_str()) else { continue };
-            if other >= own && need != FOR_ALL && !EXCEPTIONS.contains(&(&package, need)) {
+            if other >= own && !EXCEPTIONS.contains(&(&package, need)) {
                 wrong.push(format!("{package} (layer {own}) depends on {need} (layer {other})"));
             }
         }

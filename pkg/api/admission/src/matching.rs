@@ -6,7 +6,6 @@ use apimachinery::labels::LabelSelector;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionResource};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use crate::versions::{RequestObjects, ServedEndpoint};
 use crate::{Attributes, ObjectReader, Operation};
@@ -163,7 +162,7 @@ impl MatchRule {
             groups: texts("apiGroups").collect(),
             versions: texts("apiVersions").collect(),
             resources: texts("resources").map(split).collect(),
-            names: texts("resourceNames").collect_tree(),
+            names: texts("resourceNames").collect(),
         }
     }
 

@@ -5,16 +5,15 @@ use std::collections::BTreeSet;
 use apimachinery::quantity::Quantity;
 pub use pod_rules::Amounts;
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 /// Reads a ResourceList, without invalid quantities (validation refuses those elsewhere).
 pub fn amounts(list: Option<&Value>) -> Amounts {
     let list = list.and_then(Value::as_object).into_iter().flatten();
-    list.filter_map(|(name, value)| Some((name.clone(), Quantity::from_value(value).ok()?))).collect_tree()
+    list.filter_map(|(name, value)| Some((name.clone(), Quantity::from_value(value).ok()?))).collect()
 }
 
 pub fn to_value(amounts: &Amounts) -> Value {
-    amounts.iter().map(|(name, q)| (name.clone(), Value::from(q.to_string()))).collect_tree::<Map<_, _>>().into()
+    amounts.iter().map(|(name, q)| (name.clone(), Value::from(q.to_string()))).collect::<Map<_, _>>().into()
 }
 
 pub fn add(into: &mut Amounts, more: &Amounts) {
@@ -31,7 +30,7 @@ pub fn subtract(from: &mut Amounts, less: &Amounts) {
 
 /// Only the given names.
 pub fn mask(amounts: &Amounts, names: &BTreeSet<String>) -> Amounts {
-    amounts.iter().filter(|(name, _)| names.contains(*name)).map(|(name, q)| (name.clone(), *q)).collect_tree()
+    amounts.iter().filter(|(name, _)| names.contains(*name)).map(|(name, q)| (name.clone(), *q)).collect()
 }
 
 /// `cpu=1,memory=2Gi`

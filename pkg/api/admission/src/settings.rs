@@ -7,7 +7,6 @@ use apimachinery::meta::{ObjectExt as _, object_mut};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use sorting::Sort as _;
 
 use crate::plugin::CreatePlugin;
 use crate::plugins::{DefaultTolerationSeconds, EventLimits, PodSecuritySettings};
@@ -103,7 +102,7 @@ impl AdmissionSettings {
         let enabled = self.enabled.iter().filter(|name| !is_redundant(name));
         let disabled = self.disabled.iter().filter(|name| !ABSENT.contains(&name.as_str()));
         if let Some(name) = enabled.chain(disabled).find(|name| !known.contains(&name.as_str())) {
-            known.sort_stable();
+            known.sort();
             return Err(SettingsError::Unknown { name: name.clone(), known });
         }
         if let Some(name) = self.enabled.iter().find(|name| self.disabled.contains(name)) {

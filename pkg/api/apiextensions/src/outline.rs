@@ -2,7 +2,6 @@
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::approval::ANNOTATION;
 
@@ -24,9 +23,7 @@ pub fn outline(mut definition: Value) -> Value {
 fn keep(map: Option<&mut Value>, names: &[&str]) {
     if let Some(Value::Object(map)) = map {
         // Builds a new map, because a shrunk one keeps its capacity.
-        *map = std::mem::take(map)
-            .into_iter()
-            .filter(|(name, _)| names.contains(&name.as_str()))
-            .collect_tree::<Map<_, _>>();
+        *map =
+            std::mem::take(map).into_iter().filter(|(name, _)| names.contains(&name.as_str())).collect::<Map<_, _>>();
     }
 }

@@ -1,7 +1,5 @@
 //! Compresses the documents in `api/openapi-spec` with gzip, the form in which they are served.
 
-#![allow(clippy::disallowed_methods, reason = "this program is no part of the binary")]
-
 #[path = "../src/openapi/gnostic/mod.rs"]
 mod gnostic;
 mod openapi;

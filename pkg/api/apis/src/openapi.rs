@@ -3,8 +3,6 @@
 
 pub mod gnostic;
 
-use sorting::CollectTree as _;
-
 include!(concat!(env!("OUT_DIR"), "/openapi_table.rs"));
 
 /// A document in static memory.
@@ -30,7 +28,7 @@ impl OpenApiDocument {
 pub fn v3_index() -> serde_json::Value {
     let entry =
         |d: &OpenApiDocument| (d.path.to_owned(), apimachinery::tree::json!({ "serverRelativeURL": d.v3_url() }));
-    apimachinery::tree::json!({ "paths": V3.iter().map(entry).collect_tree::<serde_json::Map<_, _>>() })
+    apimachinery::tree::json!({ "paths": V3.iter().map(entry).collect::<serde_json::Map<_, _>>() })
 }
 
 /// The document of a group version, by its path below `/openapi/v3` (`apis/apps/v1`).

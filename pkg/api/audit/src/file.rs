@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use sorting::Sort as _;
 
 const TIME: &str = "%Y-%m-%dT%H-%M-%S.%3f";
 
@@ -95,7 +94,7 @@ impl RotatingFile {
         let files = fs::read_dir(self.directory())?.flatten();
         let mut backups: Vec<_> =
             files.filter_map(|file| Some((time_of(file.file_name().to_str()?)?, file.path()))).collect();
-        backups.sort_stable_by(|a, b| b.cmp(a));
+        backups.sort_by(|a, b| b.cmp(a));
         let LogRotation { backups_max, days_max, .. } = self.rotation;
         let age_max = SignedDuration::from_hours(24 * i64::from(days_max));
         for (newer, (time, path)) in backups.into_iter().enumerate() {

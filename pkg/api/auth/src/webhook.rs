@@ -11,7 +11,6 @@ use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::tree::json;
 use async_trait::async_trait;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use crate::RequestAttributes;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
@@ -101,7 +100,7 @@ impl TokenWebhook {
         let groups = texts(status.array_at("user/groups"));
         let groups = groups.iter().map(String::as_str).filter(|group| *group != "system:authenticated");
         let extra = status.at("user/extra").and_then(Value::as_object).into_iter().flatten();
-        let extra = extra.map(|(key, values)| (key.clone(), texts(apimachinery::tree::items(values)))).collect_tree();
+        let extra = extra.map(|(key, values)| (key.clone(), texts(apimachinery::tree::items(values)))).collect();
         let user = UserInfo {
             uid: status.str_at("user/uid").to_owned(),
             extra,

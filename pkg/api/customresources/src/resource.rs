@@ -11,7 +11,6 @@ use apimachinery::meta::ObjectExt as _;
 use model::{ReadField, Resource, ScalePaths, ServedVersion, Subresource, Verbs, name};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use sorting::Sort as _;
 use structural::CrdSchemas;
 
 use crate::columns::columns;
@@ -31,7 +30,7 @@ pub fn resource(definition: &Value, converter: &Arc<dyn WebhookConverter>) -> Op
     let names = definition.at("status/acceptedNames")?;
     let schemas = CrdSchemas::new(spec);
     let mut declared: Vec<&Value> = spec.array_at("versions").iter().collect();
-    declared.sort_stable_by_key(|version| Reverse(model::priority(version.str_at("name"))));
+    declared.sort_by_key(|version| Reverse(model::priority(version.str_at("name"))));
     let storing = declared.iter().find(|version| is_flag(version, "storage"))?;
     let mut versions = Vec::new();
     let mut details = Vec::new();

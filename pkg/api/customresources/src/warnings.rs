@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use apimachinery::Object;
 use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 /// Finalizers that every kind may have.
 const STANDARD: [&str; 3] = ["foregroundDeletion", "kubernetes", "orphan"];
@@ -14,7 +13,7 @@ const STANDARD: [&str; 3] = ["foregroundDeletion", "kubernetes", "orphan"];
 /// Warns about new finalizers without a domain, which others might use with another meaning.
 pub(crate) fn of_finalizers(new: &Object, old: Option<&Object>) -> impl Iterator<Item = String> {
     let had = old.map(|old| old.finalizers()).unwrap_or_default();
-    let added: BTreeSet<&str> = new.finalizers().into_iter().filter(|name| !had.contains(name)).collect_tree();
+    let added: BTreeSet<&str> = new.finalizers().into_iter().filter(|name| !had.contains(name)).collect();
     added.into_iter().filter(|name| !name.contains('/') && !STANDARD.contains(name)).map(|name| {
         let path = if name.contains('.') { " including a path (/)" } else { "" };
         format!(

@@ -29,7 +29,6 @@ use auth::RequestAttributes;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::Value;
-use sorting::Sort as _;
 use tokio::sync::oneshot;
 
 use levels::{LevelSpec, TOTAL_SEATS, share_out};
@@ -95,7 +94,7 @@ impl FlowController {
         let mut specs: Vec<SchemaSpec> =
             with_mandatory(schemas, &schema_defaults).into_iter().map(SchemaSpec::of).collect();
         // The catch-all schema comes last.
-        specs.sort_stable_by(|a, b| (a.precedence, &a.name).cmp(&(b.precedence, &b.name)));
+        specs.sort_by(|a, b| (a.precedence, &a.name).cmp(&(b.precedence, &b.name)));
         let limits = share_out(&levels, self.total);
         let wanted: Vec<_> = levels.iter().map(|level| level.name.clone()).zip(limits).collect();
         let mut seats = self.seats.lock();

@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use sorting::Sort as _;
 use tokio::sync::oneshot;
 
 /// More queues would not noticeably reduce collisions.
@@ -40,7 +39,7 @@ impl QueuingConfig {
             // An index among the remaining queues, which is then shifted past those already dealt.
             let mut card = (hash % left) as usize;
             hash /= left;
-            hand[..dealt].sort_stable();
+            hand[..dealt].sort();
             for earlier in &hand[..dealt] {
                 if card >= *earlier {
                     card += 1;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
 use futures::StreamExt as _;
-use sorting::Sort as _;
 use storage::{EventKind, ListOptions, Storage, StoredObject, UpdateChange};
 use tokio::time::Instant;
 
@@ -67,7 +66,7 @@ fn load(storage: &Storage, lifetime: Duration) -> ApiResult<(VecDeque<ExpiringEv
     let now = jiff::Timestamp::now().as_second();
     let entry = |stored| ExpiringEvent::new(stored, lifetime.saturating_sub(age(stored, now)));
     let mut entries: Vec<ExpiringEvent> = page.items.iter().map(entry).collect();
-    entries.sort_stable_by_key(|entry| entry.due);
+    entries.sort_by_key(|entry| entry.due);
     Ok((entries.into(), page.revision.get()))
 }
 

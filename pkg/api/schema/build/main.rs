@@ -5,8 +5,6 @@
 //! numbers in protobuf, omitted values, and fields that are always written. Lists maintained by hand had 200 errors
 //! that no round trip reveals.
 
-#![allow(clippy::disallowed_methods, reason = "this program is no part of the binary")]
-
 mod table;
 
 use std::path::PathBuf;

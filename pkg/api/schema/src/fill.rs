@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::present::always_present;
 use crate::table::{BaseType, Field, Type, TypeContainer};
@@ -107,11 +106,9 @@ impl ObjectGenerator {
             TypeContainer::One => self.base(field, depth, field.vanishes()),
             TypeContainer::List => (0..count).map(|_| self.item(field, depth)).collect(),
             TypeContainer::ListOfLists => (0..count).map(|_| self.inner_list(field, depth)).collect(),
-            TypeContainer::Map => {
-                Value::Object((0..count).map(|_| (self.text(), self.item(field, depth))).collect_tree())
-            }
+            TypeContainer::Map => Value::Object((0..count).map(|_| (self.text(), self.item(field, depth))).collect()),
             TypeContainer::MapOfLists => {
-                Value::Object((0..count).map(|_| (self.text(), self.inner_list(field, depth))).collect_tree())
+                Value::Object((0..count).map(|_| (self.text(), self.inner_list(field, depth))).collect())
             }
         })
     }
@@ -230,7 +227,7 @@ impl ObjectGenerator {
             2 => self.text().into(),
             3 => Value::Null,
             4 => (0..self.below(3)).map(|_| self.json(depth - 1)).collect(),
-            _ => Value::Object((0..self.below(3)).map(|_| (self.text(), self.json(depth - 1))).collect_tree()),
+            _ => Value::Object((0..self.below(3)).map(|_| (self.text(), self.json(depth - 1))).collect()),
         }
     }
 }

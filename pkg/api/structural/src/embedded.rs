@@ -6,7 +6,6 @@ use apimachinery::metadata;
 use apimachinery::tree::JsonFields;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_label, is_path_segment_name};
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use crate::place::ValuePath;
 use crate::table::{SchemaFlags, SchemaId, SchemaTable};
@@ -27,7 +26,7 @@ pub fn conform(
         identity(fields, place, metadata, &mut unknown)
     })
     .map_err(TypeError)?;
-    unknown.sort_stable();
+    unknown.sort();
     Ok(unknown)
 }
 

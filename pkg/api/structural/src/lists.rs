@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::patch::ListType;
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::place::ValuePath;
 use crate::table::{SchemaId, SchemaNode, SchemaTable};
@@ -55,7 +54,7 @@ fn keyed(table: &SchemaTable, errors: &mut ErrorList, node: &SchemaNode, place: 
     }
     let names = table.map_keys(node);
     let keys = |item: &Value| -> Map<String, Value> {
-        names.split(',').filter_map(|name| Some((name.to_owned(), item.get(name)?.clone()))).collect_tree()
+        names.split(',').filter_map(|name| Some((name.to_owned(), item.get(name)?.clone()))).collect()
     };
     let again = repeated(items.iter().map(|item| Value::Object(keys(item)).to_string()));
     errors.extend(again.map(|i| Error::duplicate(&place.index(i).path(), Value::Object(keys(&items[i])))));

@@ -3,7 +3,6 @@
 
 use apimachinery::decode::STRICT_ERRORS_MAX;
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use crate::META;
 use crate::place::ValuePath;
@@ -14,7 +13,7 @@ pub fn prune(table: &SchemaTable, root: SchemaId, object: &mut Value) -> Vec<Str
     let base = apimachinery::field::Path::default();
     let mut pruner = Pruner { table, unknown: Vec::new() };
     pruner.value(Some(root), object, &ValuePath::root(&base));
-    pruner.unknown.sort_stable();
+    pruner.unknown.sort();
     pruner.unknown
 }
 

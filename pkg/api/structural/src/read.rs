@@ -7,7 +7,6 @@ use apimachinery::patch::ListType;
 use apimachinery::tree::{JsonFields, json};
 use cel::pattern::Pattern;
 use serde_json::Value;
-use sorting::Sort as _;
 
 use crate::table::{
     AdditionalProperties, CelRule, HashableFloat, NameId, SchemaFlags, SchemaId, SchemaNode, SchemaTable, SchemaType,
@@ -128,7 +127,7 @@ impl<'a> SchemaReader<'a> {
         let below = SchemaPosition { is_root: false, is_open: flags.has(SchemaFlags::OPEN) };
         let mut properties: Vec<(NameId, SchemaId)> =
             schema.entries("properties").map(|(name, of)| (self.name(name), self.read(of, below))).collect();
-        properties.sort_stable_by(|a, b| self.table.name(a.0).cmp(self.table.name(b.0)));
+        properties.sort_by(|a, b| self.table.name(a.0).cmp(self.table.name(b.0)));
         let values = match schema.field("additionalProperties") {
             Value::Object(_) => AdditionalProperties::Of(self.read(schema.field("additionalProperties"), below)),
             Value::Bool(true) => AdditionalProperties::Any,

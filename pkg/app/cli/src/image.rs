@@ -15,7 +15,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use kubelet_images::containerd::ContainerdOptions;
 use kubelet_images::import::command::NodeImageStore;
 use serde_json::Value;
-use sorting::Sort as _;
 
 pub fn run(arguments: ImageArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
@@ -124,7 +123,7 @@ async fn list(remote: &RemoteRuntime) -> anyhow::Result<()> {
         let id: String = image.id.trim_start_matches("sha256:").chars().take(12).collect();
         rows.extend(names_of(&image).into_iter().map(|name| (name, id.clone(), format_size(image.size))));
     }
-    rows.sort_stable();
+    rows.sort();
     rows.insert(0, ("NAME".to_owned(), "ID".to_owned(), "SIZE".to_owned()));
     let width = rows.iter().map(|row| row.0.len()).max().unwrap_or(0);
     rows.iter().for_each(|(name, id, size)| println!("{name:<width$}  {id:<12}  {size:>10}"));

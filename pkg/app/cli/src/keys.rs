@@ -13,7 +13,6 @@ use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use rotation::{ClusterFinding, Operation, Report, Request, ServerReport};
 use serde_json::Value;
-use sorting::Sort as _;
 
 use crate::restore::format_time;
 use crate::{admin, question};
@@ -125,7 +124,7 @@ async fn confirm_old_tokens(admin: &AdminOptions) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    holders.sort_stable_by_key(|holder| std::cmp::Reverse(holder.renewed_by.unwrap_or(i64::MAX)));
+    holders.sort_by_key(|holder| std::cmp::Reverse(holder.renewed_by.unwrap_or(i64::MAX)));
     let lines = holders.iter().take(HOLDERS_SHOWN).map(|holder| match holder.renewed_by {
         Some(time) => {
             format!("  {}: until {}, or until you replace it\n", holder.name, format_time(time.cast_unsigned()))

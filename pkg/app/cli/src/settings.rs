@@ -10,7 +10,6 @@ use config::files::{self, ReadFiles};
 use config::invocation::ServiceInvocation;
 use config::store::StoreOutputFormat;
 use config::unit;
-use sorting::CollectTree as _;
 
 use crate::next_start;
 
@@ -57,9 +56,7 @@ pub fn run(SettingsOptions { get, show_secrets, command, output, .. }: SettingsO
 /// The values of these keys on another machine, as far as its role has them.
 pub fn of_machine(read: ReadFiles<'_>, keys: &[&str]) -> anyhow::Result<fleet::Settings> {
     let candidates = evaluate(&unit::invocations(read, Vec::new)?, read)?;
-    keys.iter()
-        .map(|key| Ok(((*key).to_owned(), agreed(&candidates, key)?.unwrap_or_default().join(","))))
-        .collect_tree()
+    keys.iter().map(|key| Ok(((*key).to_owned(), agreed(&candidates, key)?.unwrap_or_default().join(",")))).collect()
 }
 
 fn evaluate(invocations: &[ServiceInvocation], read: ReadFiles<'_>) -> anyhow::Result<Vec<EffectiveSettings>> {

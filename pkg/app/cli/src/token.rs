@@ -18,7 +18,6 @@ use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams};
 use membership::former_tokens;
 use pki::JoinToken;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use crate::admin::connect;
 
@@ -61,7 +60,7 @@ async fn create(options: TokenCreate) -> anyhow::Result<()> {
         ("auth-extra-groups".to_owned(), text(auth::bootstrap::joining::NODE_TOKENS)),
     ]
     .into_iter()
-    .collect_tree();
+    .collect();
     if options.ttl > 0 {
         let end = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(i64::try_from(options.ttl)?);
         data.insert("expiration".to_owned(), text(&apimachinery::time::format(end)));

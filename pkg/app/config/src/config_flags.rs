@@ -6,7 +6,6 @@ use std::path::Path;
 use apimachinery::text::naming_invisible;
 use clap::ArgAction::Append;
 use clap::{Arg, Command};
-use sorting::Sort as _;
 
 use crate::config_keys;
 use crate::config_sources::Settings;
@@ -118,7 +117,7 @@ impl<'a> FlagsFromConfig<'a> {
     /// Values with a problem are left out.
     pub fn arguments(&mut self) -> (Vec<String>, ConfigProblems) {
         let mut assigned = std::mem::take(&mut self.assigned);
-        assigned.sort_stable_by_key(|(precedence, flag, ..)| (flag.get_long(), *precedence));
+        assigned.sort_by_key(|(precedence, flag, ..)| (flag.get_long(), *precedence));
         let mut all = Vec::new();
         for (at, (_, flag, values, place)) in assigned.iter().enumerate() {
             let name = flag.get_long().unwrap_or_default();
@@ -143,7 +142,7 @@ impl<'a> FlagsFromConfig<'a> {
     }
 
     pub fn notes(mut self) -> Vec<String> {
-        self.notes.sort_stable();
+        self.notes.sort();
         self.notes.dedup();
         self.notes.iter().map(|(setting, why)| format!("the setting {setting} has no meaning here. {why}")).collect()
     }

@@ -6,7 +6,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use sorting::Sort as _;
 
 use crate::config_values::{self, ConfigValue};
 
@@ -49,7 +48,7 @@ pub fn files(path: &Path, explicit: bool) -> anyhow::Result<Vec<PathBuf>> {
     if let Ok(entries) = std::fs::read_dir(drop_in_directory(path)) {
         let mut drop_ins: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
         drop_ins.retain(|p| is_drop_in(p));
-        drop_ins.sort_stable();
+        drop_ins.sort();
         found.extend(drop_ins);
     }
     Ok(found)

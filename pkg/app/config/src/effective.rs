@@ -9,7 +9,6 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
 use cluster_settings::plan::OwnSettings;
 use cluster_settings::{LocalUnset, SavedSettings, SettingValue, SettingValues};
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::cluster_wide::RULES;
 use crate::config_sources::{self, Settings};
@@ -57,7 +56,7 @@ impl EffectiveSettings {
         })?;
         let named = |flag: &Arg| Some((flag.get_long()?.to_owned(), value_of(flag, &matches, invocation)));
         let mut effective =
-            Self { values: flags().filter(|flag| !flag.is_hide_set()).filter_map(named).collect_tree(), problems };
+            Self { values: flags().filter(|flag| !flag.is_hide_set()).filter_map(named).collect(), problems };
         effective.set_default("config", path.display().to_string());
         if let Some((_, host)) = read(&[HOST_NAME.into()])?.first() {
             effective.set_default("node-name", String::from_utf8_lossy(host).trim().to_lowercase());
@@ -137,7 +136,7 @@ fn settings_in(path: &Path, is_named: bool, read: ReadFiles<'_>) -> anyhow::Resu
     let directory = config_sources::drop_in_directory(path);
     let mut files = read(&[path.to_owned(), directory.clone()])?;
     files.retain(|(file, _)| file == path || (file.parent() == Some(&directory) && config_sources::is_drop_in(file)));
-    files.sort_stable_by_key(|(file, _)| (file != path, file.clone()));
+    files.sort_by_key(|(file, _)| (file != path, file.clone()));
     if is_named && files.first().is_none_or(|(file, _)| file != path) {
         bail!("--config {}: no such file", path.display());
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use sorting::CollectTree as _;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceInvocation {
@@ -32,7 +31,7 @@ impl ServiceInvocation {
         Ok(Self {
             source: format!("coracle {}", arguments.first().map_or("", String::as_str)),
             arguments,
-            environment: std::env::vars_os().filter_map(text).collect_tree(),
+            environment: std::env::vars_os().filter_map(text).collect(),
             directory: std::env::current_dir().context("the working directory")?,
         })
     }
@@ -63,7 +62,7 @@ impl ServiceInvocation {
         Some(Self {
             source: format!("process {}", process.file_name()?.display()),
             arguments,
-            environment: words("environ")?.iter().filter_map(pair).collect_tree(),
+            environment: words("environ")?.iter().filter_map(pair).collect(),
             directory: link("cwd")?,
         })
     }

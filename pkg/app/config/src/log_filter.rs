@@ -1,7 +1,5 @@
 //! The name `coracle` in `--log-level`, which stands for the crates in `pkg/app`.
 
-use sorting::Sort as _;
-
 /// The targets that filters may name, with those of the log. Targets are prefixes, so `cli` alone would match `client`.
 const ALIASES: [(&str, &str); 4] = [
     ("coracle::agent", "agent"),
@@ -14,7 +12,7 @@ const ALIASES: [(&str, &str); 4] = [
 pub fn expand(filter: &str) -> String {
     let mut directives: Vec<&str> = filter.split(',').filter(|directive| directive.starts_with("coracle")).collect();
     // The most specific one comes last, and wins.
-    directives.sort_stable_by_key(|directive| target_of(directive).len());
+    directives.sort_by_key(|directive| target_of(directive).len());
     let mut expanded = filter.to_owned();
     for directive in directives {
         let named = target_of(directive);

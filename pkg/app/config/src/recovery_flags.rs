@@ -7,7 +7,6 @@ use std::path::Path;
 use anyhow::Context as _;
 use apimachinery::text::read_settings;
 use clap::Command;
-use sorting::CollectTree as _;
 
 use crate::config_sources::Settings;
 use crate::config_values::ConfigValue;
@@ -88,7 +87,7 @@ fn texts_of(settings: &Settings) -> RecoverySettings {
         ConfigValue::Texts(texts) => Some((key.clone(), texts.first()?.clone())),
         ConfigValue::Map => None,
     };
-    settings.iter().filter_map(text).collect_tree()
+    settings.iter().filter_map(text).collect()
 }
 
 #[cfg(test)]

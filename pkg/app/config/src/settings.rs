@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{Args, Command, CommandFactory as _, FromArgMatches as _, Subcommand};
 use cluster_settings::SettingsChange;
-use sorting::CollectTree as _;
 
 use crate::cluster_wide::{self, RULES};
 use crate::config_sources::{self, Settings};
@@ -95,7 +94,7 @@ pub fn to_values(pairs: &[String], file: Option<&PathBuf>) -> anyhow::Result<Set
     }
     let values = cluster_wide::values_in(&flags_of(&settings)?)?;
     ensure!(!values.is_empty(), "nothing to change: no key is a setting of the cluster");
-    Ok(SettingsChange { values: values.into_iter().map(|(key, value)| (key, Some(value))).collect_tree() })
+    Ok(SettingsChange { values: values.into_iter().map(|(key, value)| (key, Some(value))).collect() })
 }
 
 /// The change of `coracle settings unset`.

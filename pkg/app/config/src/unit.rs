@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use sorting::CollectTree as _;
 
 use crate::files::ReadFiles;
 use crate::invocation::{ServiceInvocation, arguments_in};
@@ -53,7 +52,7 @@ fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(UnitOrigin, ServiceInvocation
     let paths = NAMES.iter().flat_map(|name| [&within(name, "")[..], &within(name, ".d"), &[link(name)]].concat());
     let files = read(&paths.chain([HOST_NAME.into()]).collect::<Vec<_>>())?;
     let text = |(path, bytes): (PathBuf, Vec<u8>)| (path, String::from_utf8_lossy(&bytes).into_owned());
-    let files: BTreeMap<PathBuf, String> = files.into_iter().map(text).collect_tree();
+    let files: BTreeMap<PathBuf, String> = files.into_iter().map(text).collect();
     let host = files.get(Path::new(HOST_NAME)).map_or("", |host| host.trim());
     let mut found = Vec::new();
     for name in NAMES {

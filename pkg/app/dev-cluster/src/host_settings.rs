@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 /// The manifests of projects use the names of the other tools.
 pub(crate) const HOST_NAMES: [&str; 5] = [
@@ -37,7 +36,7 @@ impl HostSettings {
             file.lines().rev().find_map(|line| line.strip_prefix("search").or_else(|| line.strip_prefix("domain")));
         let domains = line.unwrap_or_default().split_whitespace().take_while(|word| !word.starts_with(['#', ';']));
         Self {
-            proxies: PROXY_VARIABLES.into_iter().filter_map(variable).collect_tree(),
+            proxies: PROXY_VARIABLES.into_iter().filter_map(variable).collect(),
             search_domains: domains.filter(|domain| *domain != ".").map(str::to_owned).collect(),
         }
     }
@@ -56,7 +55,7 @@ impl HostSettings {
         let for_node = |url: &String| {
             split_local(url).map_or_else(|| url.clone(), |(start, port)| format!("{start}{gateway}:{port}"))
         };
-        let mut all: BTreeMap<_, _> = self.urls().map(|(name, url)| (name.clone(), for_node(url))).collect_tree();
+        let mut all: BTreeMap<_, _> = self.urls().map(|(name, url)| (name.clone(), for_node(url))).collect();
         if !all.is_empty() {
             let given = self.proxies.get(NO_PROXY).map_or("", String::as_str);
             all.insert(NO_PROXY.to_owned(), format!("localhost,{},{direct},{given}", HOST_NAMES.join(",")));

@@ -26,7 +26,6 @@ mod registry;
 
 use config::dev::DevProcess;
 use futures::future::LocalBoxFuture;
-use sorting::CollectTree as _;
 
 pub use self::driver::shell;
 
@@ -41,7 +40,7 @@ pub fn cluster_names() -> Vec<String> {
 /// The names of the nodes of all these clusters, for completion.
 pub fn node_names() -> Vec<String> {
     let nodes = record::DevCluster::all().into_iter().flatten().flat_map(|cluster| cluster.description.nodes);
-    let names: std::collections::BTreeSet<String> = nodes.map(|node| node.name).collect_tree();
+    let names: std::collections::BTreeSet<String> = nodes.map(|node| node.name).collect();
     names.into_iter().collect()
 }
 

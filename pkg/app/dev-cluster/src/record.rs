@@ -13,7 +13,6 @@ use dev_description::{ClusterDescription, NodeDescription, NodeRole};
 use futures::future::LocalBoxFuture;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sorting::Sort as _;
 
 use crate::caller;
 use crate::control::{self, NodeRequest, NodeStatus};
@@ -174,7 +173,7 @@ impl DevCluster {
         let entries =
             fs::read_dir(parent).into_iter().flatten().flatten().filter(|entry| entry.path().join(FILE).exists());
         let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-        names.sort_stable();
+        names.sort();
         names
     }
 

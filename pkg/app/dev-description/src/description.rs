@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use config::dev::{DevDriver, HostMount, PortMapping};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sorting::Sort as _;
 
 use crate::field::FileField;
 
@@ -117,7 +116,7 @@ impl NodeDescription {
 
         self.mounts.retain(|other| other.target != mount.target);
         self.mounts.push(mount);
-        self.mounts.sort_stable_by_key(|mount| mount.target.clone());
+        self.mounts.sort_by_key(|mount| mount.target.clone());
     }
 }
 
@@ -168,7 +167,7 @@ impl ClusterDescription {
             let NodeDescription { mounts, settings, environment, .. } = shared.clone();
             self.nodes.push(NodeDescription { mounts, settings, environment, ..NodeDescription::new(role, number) });
         }
-        self.nodes.sort_stable_by_key(|node| (node.role, node.number));
+        self.nodes.sort_by_key(|node| (node.role, node.number));
     }
 
     /// Gives a registry these mirrors.

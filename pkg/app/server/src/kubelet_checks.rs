@@ -17,7 +17,6 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
 use node_conditions::{CheckResult, ConditionUpdate};
 use serde_json::Value;
-use sorting::Sort as _;
 use storage::Storage;
 use tokio::time::timeout;
 use tunnel::machine::{ConnectedMachine, MachineState};
@@ -205,7 +204,7 @@ fn describe_copies(machines: &[ConnectedMachine]) -> Option<String> {
         MachineState::Active | MachineState::Starting => format!("the machine at {machine} acts as this node"),
     };
     let mut parts: Vec<String> = machines.iter().map(describe).collect();
-    parts.sort_stable();
+    parts.sort();
     Some(parts.join("; "))
 }
 

@@ -7,7 +7,6 @@ use apimachinery::tree::json;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sorting::Sort as _;
 use storage::{Answerer, Member, Storage};
 
 #[derive(Debug, thiserror::Error)]
@@ -64,6 +63,6 @@ pub async fn members(storage: &Storage, own_name: &str) -> Vec<Member> {
     for own in members.iter_mut().filter(|member| member.id == storage.node_id()) {
         own_name.clone_into(&mut own.name);
     }
-    members.sort_stable_by(|left, right| left.name.cmp(&right.name));
+    members.sort_by(|left, right| left.name.cmp(&right.name));
     members
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use admission::quota;
 use component_base::clock::{Clock as _, SystemClock};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 pub struct AdmissionUsage;
 
@@ -17,6 +16,6 @@ impl controller::QuotaUsage for AdmissionUsage {
     fn used(&self, quota: &Value, objects: &BTreeMap<(String, String), Vec<Value>>) -> BTreeMap<String, String> {
         let now = i64::try_from(SystemClock.wall().as_secs()).unwrap_or(i64::MAX);
         let used = quota::recount(quota, objects, now);
-        used.into_iter().map(|(name, amount)| (name, amount.to_string())).collect_tree()
+        used.into_iter().map(|(name, amount)| (name, amount.to_string())).collect()
     }
 }

@@ -1,7 +1,6 @@
 //! What this server reports about the store: to `coracle store status`, `coracle status` and `/readyz`.
 
 use admin_api::store::{StoreMember, StoreReport, StoreStatistics};
-use sorting::Sort as _;
 use storage::{StateReport, Storage};
 
 /// The version that this server reports to the others, with the commit if the build knows it.
@@ -16,7 +15,7 @@ pub fn version() -> String {
 /// The response of `GET /v1-coracle/store`.
 pub async fn all_members(storage: &Storage) -> StoreReport {
     let mut states = storage.states().await;
-    states.sort_stable_by(|a, b| a.0.name.cmp(&b.0.name));
+    states.sort_by(|a, b| a.0.name.cmp(&b.0.name));
     let known = storage.integrity();
     let members = states
         .into_iter()

@@ -3,7 +3,6 @@
 use std::fmt::Write;
 
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 /// More lines would help nobody.
 const LINES_MAX: usize = 20;
@@ -15,7 +14,7 @@ pub fn describe(out: &mut String, path: &str, old: &Value, new: &Value) {
     }
     match (old, new) {
         (Value::Object(before), Value::Object(after)) => {
-            let keys: std::collections::BTreeSet<&String> = before.keys().chain(after.keys()).collect_tree();
+            let keys: std::collections::BTreeSet<&String> = before.keys().chain(after.keys()).collect();
             for key in keys {
                 let side = |map: &serde_json::Map<String, Value>| map.get(key).cloned().unwrap_or(Value::Null);
                 describe(out, &format!("{path}.{key}"), &side(before), &side(after));

@@ -4,7 +4,6 @@
 use std::fmt;
 
 use serde_json::Value;
-use sorting::Sort as _;
 
 use crate::validation::{is_qualified_name, is_valid_label_value};
 
@@ -62,7 +61,7 @@ impl Requirement {
                 return Err(SelectorError(format!("values[{i}][{key}]: Invalid value: {value:?}: {faults}")));
             }
         }
-        values.sort_stable();
+        values.sort();
         values.dedup();
         Ok(Self { key, operator, values })
     }
@@ -118,7 +117,7 @@ impl LabelSelector {
     }
 
     pub fn new(mut requirements: Vec<Requirement>) -> Self {
-        requirements.sort_stable_by(|a, b| a.key.cmp(&b.key));
+        requirements.sort_by(|a, b| a.key.cmp(&b.key));
         Self { requirements, nothing: false }
     }
 

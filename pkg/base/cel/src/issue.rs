@@ -2,8 +2,6 @@
 
 use std::fmt::{self, Write as _};
 
-use sorting::Sort as _;
-
 /// Maximum number of reported errors per expression.
 const TOLD_MAX: usize = 100;
 /// Longer lines are not shown.
@@ -99,7 +97,7 @@ impl<'a> SourcePosition<'a> {
 impl fmt::Display for Issues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut sorted: Vec<&Issue> = self.list.iter().collect();
-        sorted.sort_stable_by_key(|issue| issue.at.map_or(0, |at| at + 1));
+        sorted.sort_by_key(|issue| issue.at.map_or(0, |at| at + 1));
         let mut text = String::new();
         let mut told = 0;
         for issue in sorted {

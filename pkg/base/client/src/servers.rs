@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use component_base::Shutdown;
 use component_base::durable;
 use parking_lot::Mutex;
-use sorting::Sort as _;
 use tokio::sync::watch;
 
 use crate::repeats::should_log;
@@ -65,9 +64,9 @@ impl ServerListState {
     fn order(&self) -> Vec<String> {
         let mut all = self.all();
         let failed_at = |server: &String| self.failed.iter().find(|(name, _)| name == server).map(|(_, at)| *at);
-        all.sort_stable_by_key(failed_at);
+        all.sort_by_key(failed_at);
         all.extend(self.former.iter().cloned());
-        all.sort_stable_by_key(|server| self.current.as_ref() != Some(server));
+        all.sort_by_key(|server| self.current.as_ref() != Some(server));
         all
     }
 
@@ -126,7 +125,7 @@ impl ServerList {
     /// Replaces the list by the cluster's current one. An empty list is ignored. If the current server is no longer
     /// listed, the client switches to another.
     pub fn learn(&self, mut servers: Vec<String>) {
-        servers.sort_stable();
+        servers.sort();
         servers.dedup();
         servers.truncate(SERVERS_MAX);
         let mut state = self.0.state.lock();

@@ -5,7 +5,6 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, Taint};
-use sorting::CollectTree as _;
 
 /// With the effect `NoSchedule` while a node is suspected, and with `PreferNoSchedule` for a while after its return.
 pub const TAINT: &str = "coracle.io/suspected";
@@ -110,7 +109,7 @@ impl NodeVerdict {
 pub fn is_mass_failure(nodes: &[impl Borrow<Node>]) -> bool {
     let all = || nodes.iter().map(Borrow::borrow);
     let servers: Vec<&Node> = all().filter(|node| is_server(node)).collect();
-    let reported: BTreeSet<&str> = servers.iter().flat_map(|server| reported_by(server)).collect_tree();
+    let reported: BTreeSet<&str> = servers.iter().flat_map(|server| reported_by(server)).collect();
     let is_reported = |name: &str| reported.contains(name) && NodeVerdict::on(name, &servers) == NodeVerdict::Silent;
     all().filter(|node| strands_pods(node) || node.metadata.name.as_deref().is_some_and(is_reported)).count() * 2
         > nodes.len()

@@ -9,7 +9,6 @@ use der::{Decode, Encode};
 use ring::rand::{SecureRandom, SystemRandom};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use sorting::Sort as _;
 use x509_cert::Certificate;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::builder::{Builder, CertificateBuilder};
@@ -39,9 +38,9 @@ impl Sans {
     /// Sorts and deduplicates the names, so that equal sets compare equal.
     #[must_use]
     pub fn normalized(mut self) -> Self {
-        self.hostnames.sort_stable();
+        self.hostnames.sort();
         self.hostnames.dedup();
-        self.ips.sort_stable();
+        self.ips.sort();
         self.ips.dedup();
         self
     }

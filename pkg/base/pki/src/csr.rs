@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use der::{Decode, Encode};
 use rustls::pki_types::CertificateDer;
-use sorting::Sort as _;
 use x509_cert::builder::Builder;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::name::Name;
@@ -181,7 +180,7 @@ fn check_client_usages(usages: &[&str]) -> Result<(), CsrError> {
 /// `purpose` and digital signature are required; key encipherment, which only RSA keys support, is allowed.
 fn check_kubelet_usages(purpose: &str, usages: &[&str]) -> Result<(), CsrError> {
     let mut allowed = ["digital signature", "key encipherment", purpose];
-    allowed.sort_stable();
+    allowed.sort();
     let needed = usages.contains(&purpose) && usages.contains(&"digital signature");
     if needed && usages.iter().all(|usage| allowed.contains(usage)) {
         return Ok(());

@@ -11,7 +11,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use sorting::Sort as _;
 
 use crate::authority::fingerprint;
 use crate::error::Error;
@@ -89,7 +88,7 @@ impl SecretKeys {
     pub fn set(&self, active: Option<SecretKey>, others: Vec<SecretKey>) {
         let mut all: Vec<SecretKey> =
             active.iter().cloned().chain(others).chain(self.0.load().all.iter().cloned()).collect();
-        all.sort_stable_by(|a, b| a.id.cmp(&b.id));
+        all.sort_by(|a, b| a.id.cmp(&b.id));
         all.dedup_by(|a, b| a.id == b.id);
         self.0.store(Arc::new(EncryptionKeyRing { active, all }));
     }

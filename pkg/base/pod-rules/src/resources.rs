@@ -7,7 +7,6 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::resource_list::Requirement::{Limits, Requests};
 use crate::resource_list::{Amounts, Requirement, Requirements, ResourceList};
@@ -180,8 +179,8 @@ impl<'a> PodResources<'a> {
 
     fn for_each_name(&self, amount: &dyn Fn(&str) -> Option<Quantity>) -> Amounts {
         let lists = self.of_containers().chain([&self.pod_level]).flat_map(|own| [own.requests, own.limits]);
-        let names: BTreeSet<&str> = lists.chain([self.overhead]).flat_map(ResourceList::names).collect_tree();
-        names.into_iter().filter_map(|name| Some((name.to_owned(), amount(name)?))).collect_tree()
+        let names: BTreeSet<&str> = lists.chain([self.overhead]).flat_map(ResourceList::names).collect();
+        names.into_iter().filter_map(|name| Some((name.to_owned(), amount(name)?))).collect()
     }
 }
 

@@ -7,7 +7,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use component_base::durable;
-use sorting::CollectTree as _;
 
 use crate::error::{Refusal, SettingsError};
 use crate::messages::SettingsChange;
@@ -59,7 +58,7 @@ impl LocalUnset {
     pub fn change(&self, record: &SettingsRecord, book: &RuleBook) -> SettingsChange {
         let values = record.values(book);
         let unwanted = values.into_iter().filter(|(key, value)| self.0.get(key) == Some(&value.short_hash()));
-        SettingsChange { values: unwanted.map(|(key, _)| (key, None)).collect_tree() }
+        SettingsChange { values: unwanted.map(|(key, _)| (key, None)).collect() }
     }
 
     /// The record for the start of `server`. The other servers' files do not count: it cannot learn of their repair yet.

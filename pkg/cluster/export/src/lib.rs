@@ -4,7 +4,6 @@
 
 use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
-use sorting::Sort as _;
 use storage::Encryption;
 
 mod fields;
@@ -166,7 +165,7 @@ fn select(mut objects: Vec<SavedObject>, namespace: Option<&str>) -> Result<Sele
         omission.is_none()
     });
 
-    objects.sort_stable_by_key(|saved| apply_order(built_in_kind(&saved.object)));
+    objects.sort_by_key(|saved| apply_order(built_in_kind(&saved.object)));
     Ok(SelectedObjects { objects, notes })
 }
 

@@ -8,7 +8,6 @@ use futures::future::LocalBoxFuture;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::api::ClusterApi;
 use crate::facts::{CHANGING, JOINING};
@@ -297,7 +296,7 @@ impl<'a> ApplyRun<'a> {
             false => ("token-file", json!(step.machine.login.call("put_token", &[token.trim()]).await?)),
         };
         let settings = [("server", json!(url)), token, ("cluster-init", Value::Null)];
-        Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect_tree())
+        Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
     }
 
     /// Returns false if the user does not agree.

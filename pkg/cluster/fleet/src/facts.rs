@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use component_base::clock::{Clock as _, SystemClock};
-use sorting::CollectTree as _;
 
 use crate::file::Machine;
 use crate::places::ServiceSettings;
@@ -72,7 +71,7 @@ impl MachineFacts {
         let targets = Vec::from_iter(machine.files.keys().map(String::as_str)).join(" ");
         let text = machine.login.call("facts", &[&places.data_dir, wanted, &targets]).await?;
         let (lines, settings) = text.split_once("settings:\n").unwrap_or((&text, ""));
-        let values: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once('=')).collect_tree();
+        let values: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once('=')).collect();
         let find = |key: &str| values.get(key).map(|value| (*value).to_owned());
         let get = |key: &str| find(key).unwrap_or_default();
         let store = find("store").map(|marker| StoreFacts {

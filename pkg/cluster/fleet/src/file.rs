@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use apimachinery::validation::{is_qualified_name, is_valid_label_value};
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::carried::{self, CarriedFiles};
 use crate::ssh::SshLogin;
@@ -76,7 +75,7 @@ impl Machine {
 
 /// A configuration file. JSON is YAML, and keeps every text as it is.
 pub(crate) fn config_text(settings: &Map<String, Value>) -> String {
-    let sorted: BTreeMap<_, _> = settings.iter().collect_tree();
+    let sorted: BTreeMap<_, _> = settings.iter().collect();
     sorted.into_iter().map(|(key, value)| format!("{key}: {value}\n")).collect()
 }
 

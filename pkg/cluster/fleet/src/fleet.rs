@@ -7,7 +7,6 @@ use client::Client;
 use component_base::task::spawn_blocking;
 use futures::future::LocalBoxFuture;
 use futures::future::join_all;
-use sorting::Sort as _;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{ClusterApi, check_kubeconfig, readdressed};
@@ -158,7 +157,7 @@ impl Fleet<'_> {
     /// Locks all servers, in the same order in every run. The first lock decides between two runs.
     pub(crate) async fn lock(&self) -> Result<MachineLocks, Error> {
         let mut servers: Vec<&Machine> = self.file.machines.iter().filter(|machine| machine.is_server).collect();
-        servers.sort_stable_by_key(|server| server.login.place());
+        servers.sort_by_key(|server| server.login.place());
         let mut locks = MachineLocks::default();
         for server in servers {
             match self.in_time(server, locks.take(&server.login)).await {
@@ -175,7 +174,7 @@ impl Fleet<'_> {
     fn api<'s>(&self, steps: &[PlanStep<'s>]) -> ClusterApi<'s> {
         let mut servers: Vec<&PlanStep<'s>> =
             steps.iter().filter(|step| step.machine.is_server && step.action != MachineAction::Rejoin).collect();
-        servers.sort_stable_by_key(|step| {
+        servers.sort_by_key(|step| {
             (step.action == MachineAction::Join, step.facts.running.is_none(), !step.machine.serves_api())
         });
         ClusterApi::new(servers.into_iter().map(|step| step.machine), self.program)
@@ -191,7 +190,7 @@ impl Fleet<'_> {
         let mut names = api.node_names().await?;
         names.extend(status.servers.iter().map(|server| server.name.clone()));
         names.retain(|name| steps.iter().all(|step| step.facts.name != *name));
-        names.sort_stable();
+        names.sort();
         names.dedup();
         Ok(names)
     }

@@ -5,8 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sorting::Sort as _;
-
 use crate::facts::{MachineFacts, StoreFacts};
 use crate::file::Machine;
 
@@ -75,7 +73,7 @@ pub(crate) fn current_cluster(found: &[Found<'_>]) -> Result<Option<u64>, String
     let last: Vec<_> = sides.iter().filter(|(id, _)| predecessors(&sides, **id).len() + 1 == sides.len()).collect();
     let [(&id, current)] = last[..] else {
         let mut all: Vec<String> = sides.values().map(|side| addresses(&side.servers)).collect();
-        all.sort_stable();
+        all.sort();
         return Err(format!(
             "the servers have the data of different clusters ({}), and nothing proves which one counts. Take the servers of \
              other clusters out of the file, or {WAY_OUT}",

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use component_base::task::spawn_blocking;
-use sorting::CollectTree as _;
 
 use crate::file::Machine;
 use crate::ssh::SshLogin;
@@ -38,7 +37,7 @@ impl ServiceSettings {
         let login = machine.login.clone();
         let answer = login.call("places", &[&KEYS.join(" "), &SERVER_KEYS.join(" ")]).await?;
         let pair = |line: &str| line.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let mut values: BTreeMap<String, String> = answer.lines().filter_map(pair).collect_tree();
+        let mut values: BTreeMap<String, String> = answer.lines().filter_map(pair).collect();
         if values.is_empty() {
             let runtime = tokio::runtime::Handle::current();
             let reading = spawn_blocking(move || {

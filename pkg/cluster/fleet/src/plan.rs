@@ -3,8 +3,6 @@
 use std::fmt;
 use std::path::Path;
 
-use sorting::Sort as _;
-
 use crate::facts::{MachineFacts, StoreIds};
 use crate::file::Machine;
 use crate::lineage;
@@ -72,7 +70,7 @@ impl PlanStep<'_> {
             lines.filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect()
         };
         let mut keys = [only_in(old, new), only_in(new, old)].concat();
-        keys.sort_stable();
+        keys.sort();
         keys.dedup();
         keys
     }

@@ -6,7 +6,6 @@ use futures::future::LocalBoxFuture;
 use kube::discovery::{ApiGroup, Discovery, verbs};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sorting::Sort as _;
 
 use crate::cluster::{ClusterApi, member};
 use crate::error::ImportError;
@@ -124,6 +123,6 @@ async fn built_in_types(cluster: &ClusterApi, crds: &[Value]) -> Result<Vec<Reso
             types.push(ResourceType::built_in(&resource.api_version, &resource.plural));
         }
     }
-    types.sort_stable_by_key(|resource| resource.collection(""));
+    types.sort_by_key(|resource| resource.collection(""));
     Ok(types)
 }

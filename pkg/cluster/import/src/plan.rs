@@ -8,7 +8,6 @@ use apimachinery::tree::text;
 use client::ObjectKey;
 use futures::future::LocalBoxFuture;
 use serde_json::Value;
-use sorting::Sort as _;
 
 use crate::cluster::{ClusterApi, describe};
 use crate::copy::VolumeCopier;
@@ -103,9 +102,8 @@ impl ImportPlan {
             !is_replaced && (!options.is_data_only || selection::is_data(resource, object))
         });
         let mut objects: Vec<_> = wanted.map(|(resource, object)| preparation.prepare(resource, object)).collect();
-        objects.sort_stable_by_key(|object| {
-            export::apply_order(if object.resource.is_custom { "" } else { object.body.kind() })
-        });
+        objects
+            .sort_by_key(|object| export::apply_order(if object.resource.is_custom { "" } else { object.body.kind() }));
         let targets = StopTargets::new(old);
         let running = targets.workloads().into_iter().filter(|(_, workload)| switch::stop_patch(workload).is_some());
         let to_stop = running.filter(|_| !options.is_same_machine).map(|(_, workload)| describe(workload)).collect();
@@ -156,7 +154,7 @@ impl ImportPlan {
                     self.problems.retain(|problem| *problem != need.problem);
                 }
             }
-            self.problems.sort_stable();
+            self.problems.sort();
             self.outdated = ImportRecord::compare(&self.source, &self.objects, new).await?.outdated;
             Ok(())
         })
@@ -281,7 +279,7 @@ fn plan_copies(
             None => problems.push(problems::of_volume(volume, options.is_same_machine)),
         }
     }
-    copies.sort_stable_by(|a, b| a.claim.cmp(&b.claim));
+    copies.sort_by(|a, b| a.claim.cmp(&b.claim));
     // The volumes of several claims may be one directory, and stay so.
     let mut places = HashSet::new();
     copies.retain(|copy| places.insert((copy.old_node.clone(), copy.directory.clone())));

@@ -6,7 +6,6 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::{items, json, text};
 use client::ObjectKey;
 use serde_json::Value;
-use sorting::Sort as _;
 use volume_api::volume::{HOSTNAME, NODE};
 use volume_binding::{LOCAL_PATH, PROVISIONED_BY};
 
@@ -119,7 +118,7 @@ impl<'a> NodeMap<'a> {
         let old_nodes = old.of("nodes");
         let local = old.of("persistentvolumes").iter().filter(|volume| directory(volume).is_some());
         let mut names: Vec<_> = local.filter_map(|volume| node_of(volume, old_nodes)).collect();
-        names.sort_stable();
+        names.sort();
         names.dedup();
         let find = |name: &str| new_nodes.iter().find(|node| node.name() == name);
         let mut chosen = BTreeMap::new();

@@ -7,7 +7,6 @@ use join::protocol::{
     CLOCK_SKEW_MAX, ClusterLineage, KeysRequest, MemberRequest, SharedKeys, SharedSettings, settings, version_skew,
 };
 use pki::Pki;
-use sorting::Sort as _;
 use storage::{Member, Storage, StorageError};
 use tokio::time::Instant;
 
@@ -116,7 +115,7 @@ impl Members {
         let mut members = self.storage.members().await;
         let own = self.storage.node_id();
         // The store orders them by their random ids.
-        members.sort_stable_by(|a, b| a.name.cmp(&b.name));
+        members.sort_by(|a, b| a.name.cmp(&b.name));
         let has_leader = self.storage.leader().is_some();
         let checked = members.into_iter().map(|member| async move {
             let known = member.id == own || member.reachable();

@@ -8,7 +8,6 @@ use component_base::Shutdown;
 use join::protocol::{KEYS_KNOWN, KEYS_WANTED};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
-use sorting::Sort as _;
 use tokio::time::Instant;
 
 /// How long to wait for the next agent to follow. A change of the controllers' leader fits in.
@@ -50,7 +49,7 @@ pub(crate) async fn follow(admin: &Client, generation: u64, servers: &[String]) 
             (fewest, deadline) = (behind.len(), Instant::now() + PATIENCE);
         }
         if behind.is_empty() || tokio::time::timeout_at(deadline, changes.next()).await.is_err() {
-            behind.sort_stable();
+            behind.sort();
             return Ok(behind);
         }
     }

@@ -24,7 +24,6 @@ use client::Client;
 use component_base::Shutdown;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use sorting::Sort as _;
 
 pub use inspection::ServerInspection;
 use server::PeerMessage;
@@ -198,7 +197,7 @@ impl Rotations {
                 });
                 futures::future::join_all(inspecting).await;
             }
-            report.servers.sort_stable_by(|a, b| a.0.cmp(&b.0));
+            report.servers.sort_by(|a, b| a.0.cmp(&b.0));
             report
         })
     }

@@ -16,7 +16,6 @@ use pki::{CaRole, JoinToken, KeySet, Pki};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sorting::Sort as _;
 use storage::{Member, Storage};
 
 use crate::inspection::ServerInspection;
@@ -170,7 +169,7 @@ impl RotationServer {
     /// All servers, in the same order on each.
     pub(crate) async fn members(&self) -> Vec<Member> {
         let mut members = self.storage.members().await;
-        members.sort_stable_by_key(|member| member.id);
+        members.sort_by_key(|member| member.id);
         members
     }
 

@@ -4,8 +4,6 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use sorting::Sort as _;
-
 /// The definitions of a large operator have a few megabytes.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 /// Also ends circles of symbolic links.
@@ -33,7 +31,7 @@ fn add(listing: &mut ManifestListing, directory: &Path, depth: usize) {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
     let mut paths: Vec<PathBuf> = visible.map(|entry| entry.path()).collect();
-    paths.sort_stable();
+    paths.sort();
     for path in paths {
         let is_manifest =
             path.extension().is_some_and(|ending| ["yaml", "yml", "json"].iter().any(|one| ending == *one));

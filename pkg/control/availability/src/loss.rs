@@ -12,7 +12,6 @@ use crate::report::{NodeReport, PodReport, Report, WorkloadReport, WorkloadVerdi
 use crate::settings::{FailoverSettings, StoreMember, ends_majority};
 use crate::snapshot::{ActivePod, ClusterSnapshot, Workload};
 use moves::{LostPod, PodMoves};
-use sorting::{CollectTree as _, Sort as _};
 
 mod detection;
 mod local_volumes;
@@ -63,7 +62,7 @@ pub fn predict(
         } else {
             PodMoves::new(snapshot, settings, usage, node, &mut placement).play(&lost)
         };
-        let gone: BTreeSet<&str> = lost.iter().map(|pod| &*pod.active.scheduled.metadata.uid).collect_tree();
+        let gone: BTreeSet<&str> = lost.iter().map(|pod| &*pod.active.scheduled.metadata.uid).collect();
         let mut by_workload: BTreeMap<Workload, Vec<PodReport>> = BTreeMap::new();
         for (pod, fate) in lost.iter().zip(fates) {
             let metadata = &pod.active.scheduled.metadata;
@@ -83,7 +82,7 @@ pub fn predict(
             Some(report)
         };
         let mut workloads: Vec<_> = by_workload.into_iter().filter_map(judge).collect();
-        workloads.sort_stable_by_key(|workload| Reverse(workload.verdict.rank()));
+        workloads.sort_by_key(|workload| Reverse(workload.verdict.rank()));
         nodes.push(NodeReport { name: node.clone(), lost_already: snapshot.is_lost(node), ends_majority, workloads });
     }
     Report { nodes, notes: notes(snapshot, settings) }
@@ -100,7 +99,7 @@ fn lost_pods<'a>(
     placement: &mut PlacementSimulator<'_>,
 ) -> Vec<LostPod<'a>> {
     let mut here = pods.by_node.get(node).cloned().unwrap_or_default();
-    here.sort_stable_by_key(|pod| {
+    here.sort_by_key(|pod| {
         let pod = &pod.scheduled;
         (pod.is_deleting(), Reverse(pod.spec.priority), &pod.metadata.namespace, &pod.metadata.name)
     });

@@ -11,7 +11,6 @@ use scheduler::preemption;
 use scheduler::profile::Profile;
 use scheduler::types::{self, NodeSpec};
 use serde_json::json;
-use sorting::Sort as _;
 use volume_api::placement::Misfit;
 use volume_api::volume::node_of;
 
@@ -136,7 +135,7 @@ impl<'a> PlacementSimulator<'a> {
                 Some(node) => {
                     let nodes = found.feasible.iter().filter_map(|index| self.cluster.node(*index));
                     let mut candidates: Vec<String> = nodes.map(|node| node.name.clone()).collect();
-                    candidates.sort_stable();
+                    candidates.sort();
                     return Ok(ReplacementNode { pod, node, candidates, victims: Vec::new() });
                 }
                 None => found.others,
@@ -145,7 +144,7 @@ impl<'a> PlacementSimulator<'a> {
         };
         let mut rooms =
             preemption::candidates(&self.scheduler, &pod, &error, &mut self.cluster, &[]).unwrap_or_default();
-        rooms.sort_stable_by_key(|room| room.node);
+        rooms.sort_by_key(|room| room.node);
         let room = preemption::nominate(&rooms, &self.cluster).ok_or_else(|| self.obstacle(&error))?;
         Ok(ReplacementNode { pod, candidates: vec![room.node.clone()], node: room.node, victims: room.victims })
     }

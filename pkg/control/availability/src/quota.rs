@@ -7,7 +7,6 @@ use apimachinery::quantity::Quantity;
 use controller::QuotaUsage;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
-use sorting::CollectTree as _;
 
 type Amounts = BTreeMap<String, Quantity>;
 
@@ -34,7 +33,7 @@ impl<'a> SimulatedQuotas<'a> {
 
     fn used_by(&self, quota: &Value, pod: Value) -> Amounts {
         let used = self.usage.used(quota, &[((String::new(), "pods".to_owned()), vec![pod])].into());
-        used.into_iter().filter_map(|(name, amount)| Some((name, amount.parse().ok()?))).collect_tree()
+        used.into_iter().filter_map(|(name, amount)| Some((name, amount.parse().ok()?))).collect()
     }
 
     /// What a replacement adds to each quota of its namespace.

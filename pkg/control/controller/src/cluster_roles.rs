@@ -8,7 +8,6 @@ use client::{Api, Cached as _, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-use sorting::Sort as _;
 
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, ignore_not_found};
 use crate::template;
@@ -55,7 +54,7 @@ fn rules(role: &ClusterRole, mut all: Vec<Arc<ClusterRole>>) -> Result<Vec<Polic
     let selectors = role.aggregation_rule.as_ref().and_then(|rule| rule.cluster_role_selectors.as_ref());
     let selectors = selectors.into_iter().flatten().map(|selector| template::selector(Some(selector)));
     let selectors: Vec<LabelSelector> = selectors.collect::<Result<_, _>>()?;
-    all.sort_stable_by(|a, b| a.name().cmp(b.name()));
+    all.sort_by(|a, b| a.name().cmp(b.name()));
     let mut rules: Vec<PolicyRule> = Vec::new();
     for other in all.iter().filter(|other| other.metadata.name != role.metadata.name) {
         let label = |key: &str| other.metadata.labels.as_ref()?.get(key).map(String::as_str);

@@ -13,7 +13,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use kube::api::PostParams;
 use serde_json::{Value, json};
-use sorting::Sort as _;
 
 use crate::owner::{self, Namespaced};
 use crate::skeleton::{Error, delete_uid, ignore_not_found, is_already_exists};
@@ -65,7 +64,7 @@ impl<K: Namespaced> RevisionHistory<'_, K> {
     pub async fn sync(&self, store: &Store<ControllerRevision>) -> Result<SortedRevisions, Error> {
         let candidates = store.list_namespace(self.owner.namespace());
         let mut old = owner::claim_dependents(self.client, self.owner, self.selector, &candidates).await?;
-        old.sort_stable_by_key(|revision| (number(revision), revision.metadata.name.clone()));
+        old.sort_by_key(|revision| (number(revision), revision.metadata.name.clone()));
 
         let wanted = data(self.template);
         let canonical = template::canonical(&wanted);

@@ -15,7 +15,6 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::api::PostParams;
 use serde::Deserialize;
 use serde_json::Value;
-use sorting::Sort as _;
 
 use self::conditions::RemainingContent;
 use crate::discovery::{self, DiscoveredResource};
@@ -137,7 +136,7 @@ impl NamespaceController {
             }
         }
         // Sorted, so that the condition does not depend on the order of the responses.
-        remains.errors.sort_stable();
+        remains.errors.sort();
     }
 
     /// Deletes the objects of one resource; returns those that remain.

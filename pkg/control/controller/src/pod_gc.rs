@@ -10,7 +10,6 @@ use client::{Api, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use serde_json::json;
-use sorting::Sort as _;
 use tokio::time::Instant;
 
 use crate::pod::{SlimPod, disruption_target};
@@ -106,7 +105,7 @@ fn too_many() -> ObjectKey {
 /// The oldest pods beyond the `keep` newest. Evicted pods go before all others.
 fn oldest_beyond(keep: usize, mut ended: Vec<Arc<SlimPod>>) -> impl Iterator<Item = ObjectKey> {
     let excess = ended.len().saturating_sub(keep);
-    ended.sort_stable_by(|a, b| (!a.is_evicted, a.created, &a.name).cmp(&(!b.is_evicted, b.created, &b.name)));
+    ended.sort_by(|a, b| (!a.is_evicted, a.created, &a.name).cmp(&(!b.is_evicted, b.created, &b.name)));
     ended.into_iter().take(excess).map(|pod| ObjectKey::of(&*pod))
 }
 

@@ -22,7 +22,6 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
-use sorting::CollectTree as _;
 use tokio::task::JoinSet;
 
 use crate::discovery::{DiscoveredResource, ServedResources};
@@ -134,7 +133,7 @@ impl ResourceQuotaController {
         }
         let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
         let mut used: BTreeMap<String, Quantity> =
-            hard.keys().map(|name| (name.clone(), Quantity("0".into()))).collect_tree();
+            hard.keys().map(|name| (name.clone(), Quantity("0".into()))).collect();
         // The rules read the limits from the status, as in admission.
         let mut tree = serde_json::to_value(&*quota)?;
         tree["status"]["hard"] = serde_json::to_value(&hard)?;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{ObjectMeta, PostParams};
-use sorting::CollectTree as _;
 
 use crate::skeleton::{
     ControllerContext, ControllerTasks, Error, SyncResult, enqueue, is_already_exists, is_not_found, is_terminating,
@@ -54,7 +53,7 @@ impl RootCaPublisher {
             return Ok(None);
         }
         let api: Api<ConfigMap> = Api::namespaced(self.context.client.clone(), namespace);
-        let data = [(FIELD.to_owned(), self.pem.clone())].into_iter().collect_tree();
+        let data = [(FIELD.to_owned(), self.pem.clone())].into_iter().collect();
         let outcome = match self.maps.get(namespace, CONFIG_MAP) {
             Some(map) if map.data.as_ref() == Some(&data) => return Ok(None),
             Some(map) => {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use apimachinery::quantity::Quantity;
 use compact_str::CompactString;
 use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceTaintRule};
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::names::PoolId;
 use crate::slice::Slice;
@@ -66,7 +65,7 @@ impl Pool {
     fn refresh(&mut self) {
         let newest = self.slices.values().map(|slice| slice.generation).max();
         self.newest = self.slices.values().filter(|slice| Some(slice.generation) == newest).cloned().collect();
-        self.counters = self.newest.iter().flat_map(|slice| slice.counters.clone()).collect_tree();
+        self.counters = self.newest.iter().flat_map(|slice| slice.counters.clone()).collect();
         self.has_doubles = has_doubles(self.newest.iter().map(|slice| &**slice));
         let total = self.newest.first().map_or(0, |slice| slice.total);
         self.fault = match i64::try_from(self.newest.len()) == Ok(total) {
@@ -77,7 +76,7 @@ impl Pool {
 
     /// Whether the names of counter sets are unique and devices only use counters that exist.
     fn has_valid_counters(&self) -> bool {
-        let sets = |slice: &Arc<Slice>| slice.counters.keys().map(|(set, _)| set.clone()).collect_tree::<BTreeSet<_>>();
+        let sets = |slice: &Arc<Slice>| slice.counters.keys().map(|(set, _)| set.clone()).collect::<BTreeSet<_>>();
         let mut known = HashSet::new();
         let are_unique = self
             .newest
@@ -153,7 +152,7 @@ impl DeviceInventory {
             let fault = pool.fault.or_else(|| is_double.then_some(PoolFault::Invalid));
             sources.push(PoolOnNode { id, pool, slices, fault });
         }
-        sources.sort_stable_by_key(PoolOnNode::needs_conditions);
+        sources.sort_by_key(PoolOnNode::needs_conditions);
         sources
     }
 

@@ -7,7 +7,6 @@ use apimachinery::quantity::Quantity;
 use compact_str::CompactString;
 use k8s_openapi::api::resource::v1 as api;
 use serde::Deserialize;
-use sorting::CollectTree as _;
 
 use crate::Node;
 use crate::capacity::read;
@@ -56,7 +55,7 @@ impl From<api::ResourceSlice> for Slice {
             generation: spec.pool.generation,
             total: spec.pool.resource_slice_count,
             devices: devices.into_iter().map(|device| Device::new(device, &pool, place.as_ref())).collect(),
-            counters: counters.collect_tree(),
+            counters: counters.collect(),
             has_double_sets: sets.iter().enumerate().any(is_double),
             skipped_operations: spec.skip_node_operations,
             place,

@@ -6,8 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sorting::Sort as _;
-
 use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
 use crate::equivalence_cache::{EquivalenceCache, EquivalenceCacheEntry, Refusal};
 use crate::events::{ClusterEventKinds, RequeueTriggers};
@@ -61,7 +59,7 @@ pub fn tally<'a>(texts: impl Iterator<Item = &'a str>) -> String {
         *counts.entry(text).or_insert(0) += 1;
     }
     let mut entries: Vec<String> = counts.into_iter().map(|(text, count)| format!("{count} {text}")).collect();
-    entries.sort_stable();
+    entries.sort();
     entries.join(", ")
 }
 
@@ -184,7 +182,7 @@ impl Scheduler {
                 }
             }
         }
-        filters.sort_stable_by_key(|(index, _)| self.profile.plugins[*index].filters);
+        filters.sort_by_key(|(index, _)| self.profile.plugins[*index].filters);
         let local = filters.iter().position(|(_, filter)| !filter.is_local()).unwrap_or(filters.len());
         Ok(PodFilters { filters, local })
     }

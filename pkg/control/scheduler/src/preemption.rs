@@ -8,7 +8,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use sorting::Sort as _;
 
 use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
 use crate::cycle::{FitError, PodFilters, Scheduler, tally};
@@ -37,7 +36,7 @@ pub struct PreemptionCandidate {
 
 impl PreemptionCandidate {
     pub fn new(node: NodeIndex, mut victims: Vec<Arc<Pod>>, violations: usize) -> Self {
-        victims.sort_stable_by(|a, b| importance(b).cmp(&importance(a)));
+        victims.sort_by(|a, b| importance(b).cmp(&importance(a)));
         Self { node, victims, violations }
     }
 }
@@ -179,7 +178,7 @@ fn victims(
     if !node.fits() {
         return None;
     }
-    lower.sort_stable_by(|a, b| importance(b).cmp(&importance(a)));
+    lower.sort_by(|a, b| importance(b).cmp(&importance(a)));
     let (protected, free) = split_by_budgets(lower, budgets);
     let mut victims = Vec::new();
     let mut violations = 0;

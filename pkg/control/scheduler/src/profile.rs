@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use sorting::Sort as _;
-
 use crate::cluster::ClusterState;
 use crate::configuration::arguments::PreemptionArgs;
 use crate::configuration::plugins::{ExtensionPoint, works_at};
@@ -48,7 +46,7 @@ impl Profile {
         let enable = |plugin| EnabledPlugin::new(plugin, enabled);
         let mut plugins: Vec<EnabledPlugin> = all(state, arguments).into_iter().map(enable).collect();
         plugins.retain(|one| one.pre_filters || one.filters.is_some() || one.weight > 0);
-        plugins.sort_stable_by_key(|one| enabled.position(ExtensionPoint::PreFilter, one.plugin.name()));
+        plugins.sort_by_key(|one| enabled.position(ExtensionPoint::PreFilter, one.plugin.name()));
         Self {
             name: settings.scheduler_name.clone(),
             plugins,

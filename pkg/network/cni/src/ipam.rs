@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use families::{HasFamily as _, PerFamily};
 use rustix::fs::{FlockOperation, flock};
-use sorting::CollectTree as _;
 
 use crate::Error;
 use crate::pool::AddressPool;
@@ -96,7 +95,7 @@ impl Ipam {
         let previous = previous.and_then(|address| self.pool.number_of(address));
         let start = previous.filter(|number| *number < last).map_or(first, |number| number + 1);
         let noted: BTreeMap<u32, PathBuf> =
-            self.notes().filter_map(|(address, pod)| Some((self.pool.number_of(address)?, pod))).collect_tree();
+            self.notes().filter_map(|(address, pod)| Some((self.pool.number_of(address)?, pod))).collect();
         let own = noted.iter().filter(|(_, pod)| pod.as_os_str() == pod_uid).map(|(number, _)| *number);
         let unused = (start..=last).chain(first..start).filter(|number| !noted.contains_key(number));
         for number in own.chain(unused).chain(noted.keys().copied()) {

@@ -6,7 +6,6 @@ use built_in_pods::DNS_PORT;
 use client::Cached as _;
 use component_helpers::services::{EndpointSlice, Service};
 use families::HasFamily as _;
-use sorting::Sort as _;
 
 use crate::nodes::PORT;
 use crate::service::{MANAGED_BY, MANAGER};
@@ -32,7 +31,7 @@ impl DnsEndpoints {
                 found.add(&service, slice);
             }
         }
-        found.pods.sort_stable();
+        found.pods.sort();
         found
     }
 

@@ -7,7 +7,6 @@ use client::Cached as _;
 use component_helpers::nodes::Node;
 use families::Family;
 use reachability::{NodeNetwork, UnreachablePeers};
-use sorting::Sort as _;
 
 /// The port of every node's server. Port 53 stays free for other programs.
 pub const PORT: u16 = 10053;
@@ -22,7 +21,7 @@ pub fn serving(nodes: &[Arc<Node>], network: NodeNetwork, family: Family) -> Vec
     let chosen = if ready.is_empty() { others } else { ready };
     let mut serving: Vec<_> =
         chosen.into_iter().filter_map(|node| Some((node.name(), network.address_of(node, family)?))).collect();
-    serving.sort_stable();
+    serving.sort();
     serving
 }
 

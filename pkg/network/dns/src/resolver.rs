@@ -11,7 +11,6 @@ use component_base::task;
 use futures::FutureExt as _;
 use futures::future::select_ok;
 use hickory_proto::op::{Message, ResponseCode};
-use sorting::Sort as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
@@ -117,7 +116,7 @@ async fn probe(channel: Weak<ResolverChannel>, failed: Question) {
 /// Asks the resolvers in their order, but those that are down last. Without a complete answer, returns a truncated one, or
 /// else a refusal.
 pub async fn ask_all(mut resolvers: Vec<Resolver>, question: &Question) -> Option<Message> {
-    resolvers.sort_stable_by_cached_key(|resolver| resolver.udp.is_down().then(|| resolver.tcp.is_down()));
+    resolvers.sort_by_cached_key(|resolver| resolver.udp.is_down().then(|| resolver.tcp.is_down()));
     let mut best: Option<Message> = None;
     let asking = async {
         // Two rounds: a datagram may get lost, and some resolvers do not support EDNS.

@@ -15,7 +15,6 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Service};
 use reachability::NodeNetwork;
 use serde_json::{Value, json};
-use sorting::Sort as _;
 use tokio::sync::{Notify, watch};
 
 use crate::nodes::{self, PORT};
@@ -154,7 +153,7 @@ impl WatchedPods {
         }
         let mut ready = self.pods.store().list();
         ready.retain(|pod| pod.is_ready());
-        ready.sort_stable_by(|a, b| a.name().cmp(b.name()));
+        ready.sort_by(|a, b| a.name().cmp(b.name()));
 
         let mut addresses = Vec::new();
         for pod in ready.iter().take(ENDPOINTS_MAX) {

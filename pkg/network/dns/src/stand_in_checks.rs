@@ -7,7 +7,6 @@ use std::time::Duration;
 use component_base::clock::until_beat;
 use futures::future::join_all;
 use hickory_proto::rr::{Name, RecordType};
-use sorting::CollectTree as _;
 
 use crate::exchange::{self, Question, Transport};
 use crate::nodes::PORT;
@@ -30,7 +29,7 @@ pub async fn follow(domain: Name, stand_ins: impl Fn() -> Vec<IpAddr>, report: i
         let missed = asked.into_iter().zip(answers).filter(|(_, has_answered)| !has_answered);
         misses = missed
             .map(|(address, _)| (address, misses.get(&address).map_or(1, |count| MISSES.min(count + 1))))
-            .collect_tree();
+            .collect();
         report(misses.iter().filter(|(_, count)| **count == MISSES).map(|(address, _)| *address).collect());
     }
 }

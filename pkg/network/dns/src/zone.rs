@@ -8,7 +8,6 @@ use std::sync::Arc;
 use component_helpers::services::{Endpoint, EndpointSlice, Service};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use sorting::CollectTree as _;
 
 /// The time to live of all records, in seconds.
 const TTL: u32 = 5;
@@ -176,7 +175,7 @@ impl ZoneLookup<'_> {
     /// The addresses of the requested family.
     fn addresses(&self, addresses: impl Iterator<Item = IpAddr>) -> Answer {
         let wanted = addresses.filter(|address| family(*address) == self.kind);
-        let unique: BTreeSet<IpAddr> = wanted.collect_tree();
+        let unique: BTreeSet<IpAddr> = wanted.collect();
         Answer::records(unique.into_iter().map(|address| address_record(self.name, address)).collect())
     }
 
@@ -277,7 +276,7 @@ impl ZoneLookup<'_> {
     }
 
     fn srv_records(&self, found: &BTreeSet<(u16, String, IpAddr)>) -> Answer {
-        let targets: BTreeSet<(u16, &String)> = found.iter().map(|(port, target, _)| (*port, target)).collect_tree();
+        let targets: BTreeSet<(u16, &String)> = found.iter().map(|(port, target, _)| (*port, target)).collect();
         let weight = u16::try_from(100 / targets.len()).unwrap_or(1).max(1);
         let mut answers = Vec::new();
         for (port, target) in targets {
@@ -285,7 +284,7 @@ impl ZoneLookup<'_> {
             answers.push(record(self.name, RData::SRV(SRV::new(0, weight, port, target))));
         }
         let addresses: BTreeSet<(&String, IpAddr)> =
-            found.iter().map(|(_, target, address)| (target, *address)).collect_tree();
+            found.iter().map(|(_, target, address)| (target, *address)).collect();
         let additionals = addresses.into_iter();
         let additionals =
             additionals.filter_map(|(target, address)| Some(address_record(&self.zone.absolute(target)?, address)));

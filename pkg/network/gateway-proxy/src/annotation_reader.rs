@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
-use sorting::CollectTree as _;
 
 use crate::notices::EventNotice;
 use crate::protections::{asks_for_protection, may_protect};
@@ -23,7 +22,7 @@ impl<'a> AnnotationReader<'a> {
     pub fn new(annotations: impl Iterator<Item = (&'a String, &'a String)>) -> Self {
         // Traefik reads its names in any case.
         let name = |key: &String| if key.starts_with(TRAEFIK) { key.to_ascii_lowercase() } else { key.clone() };
-        Self { left: annotations.map(|(key, value)| (name(key), value.trim())).collect_tree(), notices: Vec::new() }
+        Self { left: annotations.map(|(key, value)| (name(key), value.trim())).collect(), notices: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {

@@ -12,7 +12,6 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use sorting::Sort as _;
 
 use crate::hosts::{ByHost, covers, preferred};
 use crate::types::Secret;
@@ -52,7 +51,7 @@ impl ServerNames {
             .iter()
             .filter_map(|(host, secret)| Some((host, secret, secrets.get(secret, find(secret).as_deref()).ok()?)))
             .collect();
-        readable.sort_stable_by_cached_key(|(host, secret, _)| secrets.find_fault(secret, host).is_some());
+        readable.sort_by_cached_key(|(host, secret, _)| secrets.find_fault(secret, host).is_some());
         for (host, _, certificate) in readable {
             names.ingresses.entry(host, || certificate);
         }

@@ -10,7 +10,6 @@ use component_base::rate_limit::TokenBucket;
 use http::StatusCode;
 use ipnet::IpNet;
 use parking_lot::Mutex;
-use sorting::Sort as _;
 use tokio::time::Instant;
 
 use crate::annotation_reader::{AnnotationReader, number, ranges};
@@ -111,7 +110,7 @@ impl ClientLimits {
 fn forget_some(clients: &mut HashMap<IpAddr, ClientUse>, now: Instant) {
     let idle = clients.iter().filter_map(|(client, used)| Some((used.forgotten_at(now)?, *client)));
     let mut idle: Vec<_> = idle.collect();
-    idle.sort_stable();
+    idle.sort();
     let count = idle.partition_point(|(time, _)| *time <= now).max(CLIENTS_MAX / FORGOTTEN_SHARE);
     idle.iter().take(count).for_each(|(_, client)| _ = clients.remove(client));
 }

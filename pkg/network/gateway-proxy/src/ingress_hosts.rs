@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use sorting::Sort as _;
-
 use crate::ACME_CHALLENGE;
 use crate::hosts::{ByHost, Rank};
 use crate::locations::fixed_start;
@@ -114,7 +112,7 @@ impl IngressHosts {
         }
 
         all.push(first);
-        all.sort_stable_by_key(|(_, route)| route.owner.creation_order());
+        all.sort_by_key(|(_, route)| route.owner.creation_order());
         let path = decoded(path);
         all.into_iter().reduce(|older, newer| if replaces(newer, older, &path) { newer } else { older })
     }

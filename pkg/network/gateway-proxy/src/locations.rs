@@ -7,7 +7,6 @@
 use std::cmp::Reverse;
 
 use regex::bytes::Regex;
-use sorting::Sort as _;
 
 use crate::target::decoded;
 
@@ -119,7 +118,7 @@ impl<R: Clone> Locations<R> {
     pub fn new(mut all: Vec<(Location, R)>) -> Self {
         let shortened = all.iter().filter_map(|(location, route)| Some((location.without_slash()?, route.clone())));
         all.extend(shortened.collect::<Vec<_>>());
-        all.sort_stable_by_cached_key(|(location, _)| {
+        all.sort_by_cached_key(|(location, _)| {
             Reverse((location.text.len(), location.text.clone(), location.path_type == PathType::Exact))
         });
         Self { has_patterns: all.iter().any(|(location, _)| location.is_pattern), sorted: all }

@@ -9,7 +9,6 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use sha_crypt::{PasswordVerifier as _, ShaCrypt};
-use sorting::CollectTree as _;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::Semaphore;
 
@@ -41,7 +40,7 @@ impl BasicAuthPasswords {
             fields.next().zip(fields.next())
         };
         // The first line of a user counts.
-        Self::new(lines.rev().filter_map(entry).collect_tree())
+        Self::new(lines.rev().filter_map(entry).collect())
     }
 
     pub fn has_usable_hash(&self) -> bool {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use component_base::Shutdown;
-use sorting::CollectTree as _;
 use tokio::task::JoinHandle;
 
 use crate::certificates::ServerNames;
@@ -49,7 +48,7 @@ impl ListeningPorts {
     /// Opens and closes ports until those of the sites in `wanted` are open, for TLS if these have certificates. Open
     /// requests of a closed site may finish.
     pub async fn set(&mut self, wanted: BTreeMap<ListenerAddress, Option<ServerNames>>) -> Result<(), pki::Error> {
-        let sockets: BTreeSet<_> = wanted.keys().map(|site| self.socket(site)).collect_tree();
+        let sockets: BTreeSet<_> = wanted.keys().map(|site| self.socket(site)).collect();
         let unwanted: Vec<_> = self.open.extract_if(.., |address, _| !sockets.contains(address)).collect();
         for (address, socket) in unwanted {
             socket.stop.trigger();

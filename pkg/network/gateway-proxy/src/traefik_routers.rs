@@ -4,7 +4,6 @@
 use std::cmp::Reverse;
 
 use regex::bytes::Regex;
-use sorting::Sort as _;
 
 use crate::annotation_reader::{AnnotationReader, TRAEFIK, flag, list, number};
 use crate::hosts::{ByHost, Rank};
@@ -117,7 +116,7 @@ impl<R> TraefikRouters<R> {
             hosts.entry(host, Vec::new).push(router);
         }
         for routers in hosts.values_mut() {
-            routers.sort_stable_by_key(TraefikRouter::order);
+            routers.sort_by_key(TraefikRouter::order);
         }
         Self(hosts)
     }

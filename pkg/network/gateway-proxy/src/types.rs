@@ -9,7 +9,6 @@ use component_helpers::meta::{DetailedMeta, ObjectMeta};
 use component_helpers::services::{ServicePort, ServiceSpec, ServiceStatus};
 use k8s_openapi::ByteString;
 use serde::{Deserialize, Deserializer};
-use sorting::CollectTree as _;
 
 use crate::protections::{SHARED_WITH, is_of_controller};
 
@@ -187,7 +186,7 @@ impl From<BTreeMap<String, String>> for SecretData {
         let auth = text(take("auth"));
         let short = encoded.into_iter().filter(|(_, value)| value.len() <= HASH_MAX);
         let hashes = short.map(|(user, value)| (user, text(decode(&value)).trim().to_owned()));
-        let hashes = hashes.filter(|(_, hash)| hash.starts_with('$') || hash.starts_with("{SHA}")).collect_tree();
+        let hashes = hashes.filter(|(_, hash)| hash.starts_with('$') || hash.starts_with("{SHA}")).collect();
         Self { certificate, key, auth, hashes }
     }
 }

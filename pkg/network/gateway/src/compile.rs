@@ -12,7 +12,6 @@ use gateway_proxy::locations::{Location, Locations, PathType};
 use gateway_proxy::notices::EventNotice;
 use gateway_proxy::table::{PathMatch, RoutingTable};
 use gateway_proxy::types::{Ingress, IngressBackend, IngressPath, IngressTls, PortReference, ServiceBackend};
-use sorting::Sort as _;
 
 /// How many paths of a host are checked for a rival. Each check can look at all paths.
 pub const PROBES_MAX: usize = 200;
@@ -20,7 +19,7 @@ pub const PROBES_MAX: usize = 200;
 /// Puts the oldest first: its routes and certificates count if others claim the same host and path. Canaries
 /// come last, because the main Ingress keeps its paths and gives them their share.
 pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
-    ingresses.sort_stable_by(|a, b| {
+    ingresses.sort_by(|a, b| {
         let [a, b] = [&a.metadata, &b.metadata].map(|meta| (is_canary(&meta.annotations), meta.creation_order()));
         a.cmp(&b)
     });

@@ -12,7 +12,6 @@ use families::{Family, HasFamily as _};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use gateway_proxy::site::ListenerAddress;
-use sorting::CollectTree as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -64,14 +63,14 @@ async fn find_other(config: &Config, sites: &[ListenerAddress], family: Family) 
 
 /// `bound` is the address that the gateway listens on.
 fn script(bound: IpAddr, sites: &[ListenerAddress], others: &[IpAddr]) -> String {
-    let ports: BTreeSet<_> = sites.iter().map(|site| site.port.to_string()).collect_tree();
+    let ports: BTreeSet<_> = sites.iter().map(|site| site.port.to_string()).collect();
     let ports = Vec::from_iter(ports).join(", ");
     let to = |address: IpAddr| format!("{} daddr {address}", nft::prefix(address.family()));
     let here = if bound.is_unspecified() { "fib daddr type local".to_owned() } else { to(bound) };
     let new = "tcp dport @ports tcp flags & (syn | ack) == syn";
     let mut rules = vec![format!("hold {new} {here} drop")];
     // Another gateway could not tell which Gateway such a connection is for.
-    for own in sites.iter().filter_map(|site| site.own).collect_tree::<BTreeSet<_>>() {
+    for own in sites.iter().filter_map(|site| site.own).collect::<BTreeSet<_>>() {
         rules.extend([format!("pass-on {} return", to(own)), format!("hold {new} {} drop", to(own))]);
     }
     for other in others.iter().filter(|other| bound.is_unspecified() || bound.family() == other.family()) {

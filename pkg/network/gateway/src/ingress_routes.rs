@@ -19,7 +19,6 @@ use gateway_proxy::traefik_routers::{MatcherKind, PathMatcher, TraefikRouter, Tr
 use gateway_proxy::types::Ingress;
 use gateway_proxy::variables::VariableTemplate;
 use http::StatusCode;
-use sorting::CollectTree as _;
 
 use crate::annotations::IngressSettings;
 use crate::backends::Backends;
@@ -109,7 +108,7 @@ fn add_namespace(
     }
 
     let rules = ingresses.iter().flat_map(|ingress| &ingress.spec.rules);
-    let mut hosts: BTreeSet<_> = rules.map(|rule| rule.host.as_str()).collect_tree();
+    let mut hosts: BTreeSet<_> = rules.map(|rule| rule.host.as_str()).collect();
     hosts.extend(ingresses.iter().any(|ingress| ingress.spec.default_backend.is_some()).then_some(""));
     for HostRedirect { owner, from, to } in
         served.redirects.iter().filter(|one| one.owner.metadata.namespace == namespace)

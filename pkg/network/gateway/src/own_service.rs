@@ -15,7 +15,6 @@ use families::{Family, HasFamily as _};
 use gateway_proxy::types::Service;
 use gateway_proxy::{HTTP_PORT, HTTPS_PORT};
 use serde_json::Value;
-use sorting::{CollectTree as _, Sort as _};
 use tokio::sync::watch;
 
 use crate::writes::{RETRY, StatusWrites};
@@ -50,7 +49,7 @@ pub fn informer(informers: &Informers) -> Informer<Service> {
 pub fn balanced_addresses(informer: &Informer<Service>) -> BTreeSet<String> {
     let service = informer.store().get(NAMESPACE, NAME).filter(|service| is_own(service));
     let addresses = service.iter().flat_map(|service| service.status.load_balancer.addresses().flatten());
-    addresses.map(|address| address.to_string()).collect_tree()
+    addresses.map(|address| address.to_string()).collect()
 }
 
 /// Its slices go with it.
@@ -94,7 +93,7 @@ pub async fn run(
             wanted.ports = vec![HTTP_PORT, HTTPS_PORT];
             wanted.nodes.clear();
         }
-        wanted.nodes.sort_stable_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+        wanted.nodes.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
         let service = services.store().get(NAMESPACE, NAME);
 
         writes.forget_old();

@@ -9,7 +9,6 @@ use gateway_proxy::locations::literal_start;
 use gateway_proxy::notices::{EventNotice, NOTICES_MAX};
 use gateway_proxy::owner::is_shared_with;
 pub use gateway_proxy::types::Ingress;
-use sorting::Sort as _;
 
 use crate::annotations::IngressSettings;
 use crate::budget::{RouteBudget, ingress_size, rules_size};
@@ -76,7 +75,7 @@ impl IngressReview {
         }
 
         // The namespace may move what it has held longer from one of its Ingresses to another.
-        held.sort_stable();
+        held.sort();
         let was_held = |claim: &String, since: &String| {
             held.get(held.partition_point(|(own, _)| own < claim))
                 .is_some_and(|(own, time)| own == claim && time <= since)

@@ -9,7 +9,6 @@ use gateway_proxy::ports::ListeningPorts;
 use gateway_proxy::types::Ingress;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use sorting::Sort as _;
 
 use crate::class::{OwnClasses, find_missing_class};
 
@@ -30,7 +29,7 @@ pub fn port_states(ports: &ListeningPorts, ingresses: &[Arc<Ingress>], http: u16
 
     let mut states: Vec<_> = open.map(|site| PortState { port: site.port, failure: None }).collect();
     states.extend(ports.failed().iter().map(|(port, error)| PortState { port: *port, failure: Some(error.kind()) }));
-    states.sort_stable_by(|left, right| left.port.cmp(&right.port));
+    states.sort_by(|left, right| left.port.cmp(&right.port));
     states
 }
 

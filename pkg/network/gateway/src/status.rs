@@ -14,7 +14,6 @@ use gateway_proxy::types::{Ingress, Service};
 use k8s_openapi::api::networking::v1::Ingress as ApiIngress;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-use sorting::CollectTree as _;
 
 use crate::class::{IngressDialect, OwnClasses};
 use crate::own_service;
@@ -73,7 +72,7 @@ async fn wait_for_own(ingresses: &Informer<Ingress>, classes: &Informer<IngressC
 pub fn find_addresses(nodes: &[Arc<Node>]) -> BTreeSet<String> {
     let kind =
         |node: &Node| if node.status.addresses_of("ExternalIP").next().is_some() { "ExternalIP" } else { "InternalIP" };
-    nodes.iter().flat_map(|node| node.status.addresses_of(kind(node))).cloned().collect_tree()
+    nodes.iter().flat_map(|node| node.status.addresses_of(kind(node))).cloned().collect()
 }
 
 /// The addresses that clients should use. Those of a load balancer come first.

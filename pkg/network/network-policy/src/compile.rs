@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 use families::Family;
 use ipnet::IpNet;
-use sorting::CollectTree as _;
 
 use crate::cluster_policy::{Action, ClusterPolicy, Tier};
 use crate::policy::{Direction, Peer, PeerPods, Policy, Port, Rule};
@@ -99,7 +98,7 @@ impl Compiler {
         }
         // Names of policies and peers that are gone are not needed again.
         let names = compiled.contents.sets.keys().chain(compiled.contents.chains.keys());
-        let used: BTreeSet<u64> = names.filter_map(|name| number_of(name)).collect_tree();
+        let used: BTreeSet<u64> = names.filter_map(|name| number_of(name)).collect();
         self.names.numbers.retain(|_, number| used.contains(number));
         compiled
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use component_helpers::ingress_classes::AbsentController;
 use families::Family;
-use sorting::CollectTree as _;
 
 use crate::cluster_policy::ClusterPolicy;
 use crate::compile::{Contents, IsolatedAddress, SetMembers};
@@ -31,7 +30,7 @@ impl PodEntry {
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
         let announced = self.announced.as_ref().filter(|_| !self.listed.as_ref().is_some_and(|pod| pod.has_ended()));
         let both = self.listed.iter().chain(announced);
-        both.flat_map(|pod| pod.addresses()).collect_tree()
+        both.flat_map(|pod| pod.addresses()).collect()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Policies that name the pods of Traefik or ingress-nginx also mean the gateway, while it serves that controller's class.
 
 use component_helpers::ingress_classes::AbsentController;
-use sorting::CollectTree as _;
 
 use crate::policy::PeerPods;
 use crate::types::Labels;
@@ -11,7 +10,7 @@ const NAME: &str = "app.kubernetes.io/name";
 const INSTANCE: &str = "app.kubernetes.io/instance";
 
 fn labels(pairs: &[(&str, &str)]) -> Labels {
-    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect_tree()
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
 /// The namespace of the controller's usual installation.

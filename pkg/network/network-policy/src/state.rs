@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use component_helpers::ingress_classes::AbsentController;
 use families::Family;
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::cluster_policy::ClusterPolicy;
 use crate::objects::{ClusterObjects, PodEntry};
@@ -145,7 +144,7 @@ impl EnforcerState {
         if policies.is_empty() && self.objects.cluster_policies.is_empty() {
             return;
         }
-        policies.sort_stable_by(|a, b| (a.tier, a.priority, &a.name).cmp(&(b.tier, b.priority, &b.name)));
+        policies.sort_by(|a, b| (a.tier, a.priority, &a.name).cmp(&(b.tier, b.priority, &b.name)));
         self.objects.cluster_policies = policies;
         self.mark_policies();
     }
@@ -168,7 +167,7 @@ impl EnforcerState {
     pub fn peers(&self) -> BTreeSet<&str> {
         let addresses = self.tables.iter().flat_map(NftTable::peers);
         let in_sets = addresses.filter_map(|address| self.objects.by_address.get(address)).flatten();
-        in_sets.chain(&self.objects.local).map(String::as_str).collect_tree()
+        in_sets.chain(&self.objects.local).map(String::as_str).collect()
     }
 
     /// Whether each pod of this node that may need an address has one.

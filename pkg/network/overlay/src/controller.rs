@@ -9,7 +9,6 @@ use component_base::backoff::Backoff;
 use component_base::clock::until_beat;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-use sorting::CollectTree as _;
 
 use crate::machine::{MachineNetwork, SyncPass};
 use crate::peer::{BACKEND_TYPE, Node, announcement, news};
@@ -150,7 +149,7 @@ impl OverlayController {
     }
 
     fn report_problems(&mut self, own: &Node, problems: Vec<String>) {
-        let problems: BTreeSet<String> = problems.into_iter().collect_tree();
+        let problems: BTreeSet<String> = problems.into_iter().collect();
         let reference = node_conditions::reference(&own.metadata.name);
         for problem in problems.difference(&self.problems) {
             tracing::warn!("{problem}");

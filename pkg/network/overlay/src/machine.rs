@@ -7,7 +7,6 @@ use std::sync::Arc;
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 use netlink::Link;
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::filter::{self, PacketFilter};
 use crate::kernel::{KernelRoutes, LocalEndpoint, checked_mtu};
@@ -81,7 +80,7 @@ impl<'a> SyncPass<'a> {
         if self.transport.accepts(Backend::Vxlan) {
             let others = self.nodes.iter().filter(|node| node.metadata.name != self.own.metadata.name);
             let mut members = Vec::from_iter(others.filter_map(|node| node.announced_address(family)));
-            members.sort_stable_by(Ord::cmp);
+            members.sort_by(Ord::cmp);
             members.dedup();
             filter.admit_vxlan(self.uplink(family), &members, self.config.bridge);
         }
@@ -199,7 +198,7 @@ impl MachineNetwork {
     pub async fn node_behind_router<'a>(&self, pass: &SyncPass<'a>) -> Option<&'a str> {
         let family = pass.uplinks.first()?.1.family();
         let announced = |node: &'a Arc<Node>| Some((node.metadata.name.as_str(), node.announced_address(family)?));
-        let addresses: BTreeMap<_, _> = pass.nodes.iter().filter_map(announced).collect_tree();
+        let addresses: BTreeMap<_, _> = pass.nodes.iter().filter_map(announced).collect();
         for (name, address) in addresses {
             if name != pass.own.metadata.name && matches!(self.kernel.netlink.neighbour_link(address).await, Ok(None)) {
                 return Some(name);

@@ -10,7 +10,6 @@ use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 use netlink::Mac;
 use serde::{Deserialize, Serialize};
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::transport::{ClusterTransport, NodeState, ORDER, STATE};
 use crate::{Backend, VNI};
@@ -158,12 +157,12 @@ pub fn announcement(backend: Backend, address: IpAddr, mac: Option<Mac>) -> BTre
         (KUBE_SUBNET_MANAGER, "true".to_owned()),
     ]
     .into_iter()
-    .collect_tree()
+    .collect()
 }
 
 /// The annotations that the Node does not have yet.
 pub fn news(node: &Node, announcement: BTreeMap<&'static str, String>) -> BTreeMap<&'static str, String> {
-    announcement.into_iter().filter(|(key, value)| node.annotation(key) != value).collect_tree()
+    announcement.into_iter().filter(|(key, value)| node.annotation(key) != value).collect()
 }
 
 /// The peer that a Node describes for one family. `Ok(None)` while the Node has no range or no announcement; an error with the remedy
@@ -198,7 +197,7 @@ fn vxlan_mac(data: &str) -> Result<Mac, PeerError> {
 pub fn peers_of(nodes: &[impl AsRef<Node>], own: &Node, address: IpAddr, backend: Backend) -> (Vec<Peer>, Vec<String>) {
     let mut others: Vec<&Node> = nodes.iter().map(AsRef::as_ref).collect();
     others.retain(|node| node.metadata.name != own.metadata.name);
-    others.sort_stable_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+    others.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     let family = address.family();
     let mut peers: Vec<Peer> = Vec::new();
     let mut problems: Vec<String> = Vec::new();

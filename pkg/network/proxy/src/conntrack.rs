@@ -10,7 +10,6 @@ use component_base::task::spawn_blocking;
 use families::HasFamily as _;
 use ipnet::IpNet;
 use nft::conntrack::{ConntrackFlow, ConntrackScope};
-use sorting::Sort as _;
 
 use crate::model::{EndpointTarget, PortRules, Protocol};
 
@@ -48,7 +47,7 @@ fn frontends(ports: &[PortRules]) -> BTreeMap<Frontend, FrontendEndpoints> {
     for port in ports {
         let targets = |is_local: bool| {
             let mut targets = if is_local { port.local.clone() } else { port.cluster.clone() };
-            targets.sort_stable();
+            targets.sort();
             targets
         };
         let at = |address| Frontend { protocol: port.protocol, address, port: port.port };

@@ -9,7 +9,6 @@ use component_helpers::services::{Endpoint, EndpointSlice, HintedFor};
 use families::Family;
 use nft::Protocol;
 use reachability::LinkQuality;
-use sorting::CollectTree as _;
 
 use crate::node::ThisNode;
 
@@ -118,7 +117,7 @@ pub fn count_ready_on(node: &str, slices: &[Arc<EndpointSlice>]) -> usize {
     let count = |family: Family| {
         let all = slices.iter().filter(|slice| slice.address_type == family.name()).flat_map(|slice| &slice.endpoints);
         let ready = all.filter(|endpoint| endpoint.node_name == node && endpoint.conditions.ready != Some(false));
-        ready.filter_map(Endpoint::address).collect_tree::<BTreeSet<_>>().len()
+        ready.filter_map(Endpoint::address).collect::<BTreeSet<_>>().len()
     };
     // A pod can have an endpoint in each family.
     count(Family::V4).max(count(Family::V6))

@@ -7,7 +7,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use families::Family;
 use nft::Protocol;
-use sorting::CollectTree as _;
 
 /// The kernel's states of a TCP listener and of a UDP socket without a peer.
 const LISTENING: &str = "0A";
@@ -24,7 +23,7 @@ impl HostListeners {
             rows(file).map_while(|row| Some((Protocol::Tcp, local_address(&row, LISTENING)?)))
         });
         let udp = ["udp", "udp6"].into_iter().flat_map(rows);
-        Self(tcp.chain(udp.filter_map(|row| Some((Protocol::Udp, local_address(&row, UNCONNECTED)?)))).collect_tree())
+        Self(tcp.chain(udp.filter_map(|row| Some((Protocol::Udp, local_address(&row, UNCONNECTED)?)))).collect())
     }
 
     /// The addresses at which a port is taken; `None` if it is taken at all of them. A socket at `::` may serve IPv4 too.

@@ -9,7 +9,6 @@ use client::ObjectKey;
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 use nft::TableObjects;
-use sorting::CollectTree as _;
 
 use crate::conntrack::StaleFrontends;
 use crate::model::PortRules;
@@ -161,7 +160,7 @@ impl NftTable {
     }
 
     fn all(&self) -> Ruleset {
-        let ordered: BTreeMap<&Arc<ObjectKey>, &ComputedRules> = self.computed.iter().collect_tree();
+        let ordered: BTreeMap<&Arc<ObjectKey>, &ComputedRules> = self.computed.iter().collect();
         let mut all = Ruleset::default();
         ordered.values().for_each(|computed| all.merge(&computed.rules));
         all

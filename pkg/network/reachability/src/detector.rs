@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 use crate::peers::UnreachablePeers;
 use crate::targets::{Machine, Targets};
@@ -97,7 +96,7 @@ pub struct FailureDetector {
 impl FailureDetector {
     /// Nodes start at different `turn`s, so that they do not all ask the same peer at once.
     pub fn new(saved: Verdicts, turn: usize) -> Self {
-        let peers = saved.into_iter().map(|(address, verdict)| (address, Peer::new(verdict))).collect_tree();
+        let peers = saved.into_iter().map(|(address, verdict)| (address, Peer::new(verdict))).collect();
         Self { peers, round: 0, turn }
     }
 
@@ -165,7 +164,7 @@ impl FailureDetector {
     }
 
     pub fn verdicts(&self) -> Verdicts {
-        self.peers.iter().map(|(address, peer)| (*address, peer.verdict.clone())).collect_tree()
+        self.peers.iter().map(|(address, peer)| (*address, peer.verdict.clone())).collect()
     }
 
     pub fn machine(&self, address: IpAddr) -> Option<&Machine> {

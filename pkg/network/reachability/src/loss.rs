@@ -7,8 +7,6 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::net::IpAddr;
 
-use sorting::CollectTree as _;
-
 /// The pings of one round to a peer whose link is in doubt.
 pub const BURST: u8 = 8;
 /// So many peers get a burst in one round.
@@ -117,7 +115,7 @@ impl LossMeter {
     }
 
     pub fn set_peers(&mut self, peers: impl IntoIterator<Item = IpAddr>) {
-        self.links = peers.into_iter().map(|address| (address, self.link(address))).collect_tree();
+        self.links = peers.into_iter().map(|address| (address, self.link(address))).collect();
     }
 
     pub fn link(&self, address: IpAddr) -> LinkHistory {
@@ -135,7 +133,7 @@ impl LossMeter {
         self.round = self.round.wrapping_add(1);
         let to_all = self.bursts == BurstTargets::ToAll && self.links.values().any(|link| link.is_in_doubt());
         let chosen = self.links.iter().filter(|(_, link)| link.is_in_doubt() || (to_all && link.answers()));
-        let mut pings: BTreeMap<IpAddr, u8> = in_turn.into_iter().map(|address| (address, 1)).collect_tree();
+        let mut pings: BTreeMap<IpAddr, u8> = in_turn.into_iter().map(|address| (address, 1)).collect();
         pings.extend(chosen.take(BURSTS_MAX).map(|(address, _)| (*address, BURST)));
         (self.round, pings)
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sorting::CollectTree as _;
 use tokio::sync::watch;
 
 /// How well a node reaches a machine. A smaller one is better.
@@ -24,7 +23,7 @@ struct MachineSet {
 
 impl MachineSet {
     fn new(names: impl IntoIterator<Item = String>, addresses: impl IntoIterator<Item = IpAddr>) -> Arc<Self> {
-        Arc::new(Self { names: names.into_iter().collect_tree(), addresses: addresses.into_iter().collect_tree() })
+        Arc::new(Self { names: names.into_iter().collect(), addresses: addresses.into_iter().collect() })
     }
 
     fn includes(&self, node_name: &str, address: IpAddr) -> bool {

@@ -6,7 +6,6 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
-use sorting::CollectTree as _;
 use tokio::sync::watch;
 
 use crate::detector::{PeerState, Verdicts};
@@ -77,7 +76,7 @@ impl ReplyGaps {
             gap.rounds_left = gap.rounds_left.saturating_sub(1);
         }
         let silent = self.0.values().filter(|gap| gap.rounds_left == 0 && gap.misses >= MISSES);
-        silent.map(|gap| gap.node.clone()).collect_tree()
+        silent.map(|gap| gap.node.clone()).collect()
     }
 }
 

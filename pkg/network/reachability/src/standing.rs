@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sorting::CollectTree as _;
 use tokio::sync::watch;
 
 use crate::detector::ROUND;
@@ -41,7 +40,7 @@ pub struct LinkAssessment {
 
 fn judge(meter: &LossMeter, others: &OtherServers) -> LinkAssessment {
     let those = |holds: fn(LinkHistory) -> bool| -> BTreeSet<u64> {
-        others.iter().filter(|(_, address)| holds(meter.link(**address))).map(|(id, _)| *id).collect_tree()
+        others.iter().filter(|(_, address)| holds(meter.link(**address))).map(|(id, _)| *id).collect()
     };
     // With this server, so many others are a quorum.
     let needed = others.len().div_ceil(2);

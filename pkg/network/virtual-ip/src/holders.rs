@@ -11,7 +11,6 @@ use component_helpers::meta::{Condition, ObjectMeta};
 use component_helpers::services::{ANNOUNCED_LOCALLY, LoadBalancer};
 use parking_lot::Mutex;
 use serde::Deserialize;
-use sorting::CollectTree as _;
 use tokio::sync::Notify;
 
 use crate::AddressRange;
@@ -65,7 +64,7 @@ impl AddressOwner for Gateway {
 }
 
 fn in_pool(pool: &[AddressRange], holder: &impl AddressOwner) -> BTreeSet<IpAddr> {
-    holder.addresses().filter(|address| pool.iter().any(|range| range.contains(address))).collect_tree()
+    holder.addresses().filter(|address| pool.iter().any(|range| range.contains(address))).collect()
 }
 
 /// The objects of one kind.
@@ -137,6 +136,6 @@ impl AddressOwners {
         // Behind a Gateway of another controller there is a Service with the same address, which comes later here.
         let of_services = services.iter().flat_map(|service| in_pool(&self.pool, &**service));
         let all = of_gateways.map(|address| (address, ArpResponder::Kernel));
-        all.chain(of_services.map(|address| (address, ArpResponder::Us))).collect_tree()
+        all.chain(of_services.map(|address| (address, ArpResponder::Us))).collect()
     }
 }

@@ -14,7 +14,6 @@ use component_helpers::services::EndpointSlice;
 use futures::future::BoxFuture;
 use netlink::Netlink;
 use reachability::{Peers, UnreachablePeers};
-use sorting::CollectTree as _;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -93,7 +92,7 @@ fn find_candidates(
     });
     let ready = own.flat_map(|slice| &slice.endpoints).filter(|endpoint| endpoint.is_ready());
     let nodes = ready.map(|endpoint| &endpoint.node_name);
-    nodes.filter(|name| !name.is_empty() && !unreachable.has_node(name)).cloned().collect_tree()
+    nodes.filter(|name| !name.is_empty() && !unreachable.has_node(name)).cloned().collect()
 }
 
 async fn answer_for(address: IpAddr, node_address: IpAddr) -> Result<(), Error> {

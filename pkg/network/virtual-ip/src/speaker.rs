@@ -8,7 +8,6 @@ use std::time::Duration;
 use component_base::Shutdown;
 use netlink::Link;
 use rustix::io::Errno;
-use sorting::CollectTree as _;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use crate::announcer::VipAnnouncer;
@@ -177,7 +176,7 @@ impl Speaker<'_> {
 
     fn wanted(&self) -> BTreeMap<IpAddr, ArpResponder> {
         let of_pool = self.holders.iter().flat_map(AddressOwners::addresses);
-        of_pool.chain(self.config.server.map(|address| (address, ArpResponder::Kernel))).collect_tree()
+        of_pool.chain(self.config.server.map(|address| (address, ArpResponder::Kernel))).collect()
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use families::HasFamily as _;
 use reachability::ConnectivityRank;
-use sorting::Sort as _;
 use tokio::time::Instant;
 
 use crate::heartbeat::Heartbeat;
@@ -52,7 +51,7 @@ impl ApiBalancer {
             own.fitness.standing == ConnectivityRank::Sound && beat.fitness.standing == ConnectivityRank::Lossy
         };
         let mut targets: Vec<IpAddr> = ready.filter(|beat| !is_shunned(beat)).filter_map(address_of).collect();
-        targets.sort_stable();
+        targets.sort();
         targets
     }
 

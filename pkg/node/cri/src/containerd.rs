@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use sorting::CollectTree as _;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -49,7 +48,7 @@ impl Containerd {
     }
 
     pub async fn begin_lease(&self, id: &str, expires_at: &str) -> Result<Lease> {
-        let labels = [("containerd.io/gc.expire".to_owned(), expires_at.to_owned())].into_iter().collect_tree();
+        let labels = [("containerd.io/gc.expire".to_owned(), expires_at.to_owned())].into_iter().collect();
         let request = leases::CreateRequest { id: id.to_owned(), labels };
         let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
         match client.create(in_namespace(request, None)?).await {
@@ -232,7 +231,7 @@ pub(crate) fn in_namespace<T>(message: T, lease: Option<&Lease>) -> Result<Reque
 /// The label that marks an image as CRI's own, and the one that protects it from image garbage collection.
 pub fn cri_image_labels(pinned: bool) -> BTreeMap<String, String> {
     let mut labels: BTreeMap<_, _> =
-        [("io.cri-containerd.image".to_owned(), "managed".to_owned())].into_iter().collect_tree();
+        [("io.cri-containerd.image".to_owned(), "managed".to_owned())].into_iter().collect();
     if pinned {
         labels.insert("io.cri-containerd.pinned".to_owned(), "pinned".to_owned());
     }

@@ -7,7 +7,6 @@ use std::path::Path;
 
 use component_base::mountinfo::{self, Mount, mounts};
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 /// File systems that only one machine can have mounted.
 const DISKS: [&str; 13] =
@@ -95,7 +94,7 @@ impl FileSystems {
     pub fn observe(&mut self, table: &str, volumes: &Path) -> bool {
         let pod = PodMounts::new(table, volumes);
         self.0.extend(pod.writable().map(name));
-        let mounted: BTreeSet<_> = pod.all.iter().map(name).collect_tree();
+        let mounted: BTreeSet<_> = pod.all.iter().map(name).collect();
         self.0.retain(|system| mounted.contains(system));
 
         // The machine's own file systems stay.
@@ -105,7 +104,7 @@ impl FileSystems {
         }
 
         // The flush before the pod's own unmount has ended its writes to these.
-        let kept: BTreeSet<_> = pod.all.iter().filter(|mount| pod.keeps_an_export(mount)).map(name).collect_tree();
+        let kept: BTreeSet<_> = pod.all.iter().filter(|mount| pod.keeps_an_export(mount)).map(name).collect();
         pod.shared().next().is_some() || !self.0.is_subset(&kept)
     }
 }

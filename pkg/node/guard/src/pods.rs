@@ -6,7 +6,6 @@ use std::thread::JoinHandle;
 
 use failover::permit::protocol::{Permit, WatchdogState, WatchdogStep, watchdog_step};
 use failover::permit::{FencingMethod, PermitRefusal};
-use sorting::CollectTree as _;
 
 use crate::files::{CoveredPod, Directory, SavedState};
 use crate::filter::{self, NetworkFence};
@@ -111,7 +110,7 @@ impl CoveredPods {
             record: pod.order.record.clone(),
             is_permitted: pod.is_permitted(self.is_ending),
         };
-        self.state.pods.iter().map(|(uid, pod)| (uid.clone(), of(pod))).collect_tree()
+        self.state.pods.iter().map(|(uid, pod)| (uid.clone(), of(pod))).collect()
     }
 
     /// Whether a pod has lost its permit and is not stopped yet.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use rustix::net::sockopt::set_socket_linger;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, kill_process, pidfd_getfd, pidfd_open};
-use sorting::Sort as _;
 
 /// The IDs of the processes in the groups and below.
 pub fn list(groups: &[PathBuf]) -> io::Result<BTreeSet<i32>> {
@@ -63,7 +62,7 @@ fn reset_connections_at_exit(pid: Pid) -> io::Result<()> {
 pub fn network(groups: &[PathBuf]) -> io::Result<Option<File>> {
     let host = fs::metadata("/proc/self/ns/net")?.ino();
     let mut pids: Vec<i32> = list(groups)?.into_iter().collect();
-    pids.sort_stable_by_cached_key(|pid| start_time(*pid).unwrap_or(u64::MAX));
+    pids.sort_by_cached_key(|pid| start_time(*pid).unwrap_or(u64::MAX));
     let mut namespaces = pids.iter().filter_map(|pid| File::open(format!("/proc/{pid}/ns/net")).ok());
     Ok(namespaces.find(|namespace| namespace.metadata().is_ok_and(|found| found.ino() != host)))
 }

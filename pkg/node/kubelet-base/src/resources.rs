@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pod_rules::priority::is_node_critical;
 use pod_rules::{PodResources, Requirement};
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::machine::MachineInfo;
 use crate::pod::{PodExt as _, QosClass, is_sidecar};
@@ -64,7 +63,7 @@ pub fn pod_request_milli(spec: &PodSpec, resource: &str) -> i64 {
 /// All requests of the pod as a whole.
 pub fn pod_requests(spec: &PodSpec) -> List {
     let totals = PodResources::from_spec(spec).totals(Requirement::Requests);
-    totals.into_iter().map(|(name, total)| (name, Quantity(total.to_string()))).collect_tree()
+    totals.into_iter().map(|(name, total)| (name, Quantity(total.to_string()))).collect()
 }
 
 /// The pod's limit in thousandths, if it has its own or every container has one.
@@ -165,7 +164,7 @@ fn huge_page_sizes() -> Vec<String> {
         directory.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse::<u64>().ok()
     });
     let mut sizes: Vec<u64> = kib.collect();
-    sizes.sort_stable();
+    sizes.sort();
     sizes.into_iter().map(page_size_name).collect()
 }
 

@@ -9,7 +9,6 @@ use apimachinery::json;
 use cri::v1;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::devices::{DeviceFile, DeviceGrant, DeviceMount};
 
@@ -112,7 +111,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> =
         entries.filter(|path| path.extension().is_some_and(|end| end == "json" || end == "yaml")).collect();
-    files.sort_stable();
+    files.sort();
     files
 }
 
@@ -148,7 +147,7 @@ fn granted(edits: &ContainerEdits) -> Result<DeviceGrant, String> {
         permissions: or(&node.permissions, "rwm"),
     };
     Ok(DeviceGrant {
-        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree(),
+        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         mounts: edits.mounts.iter().map(mount).collect(),
         devices: edits.device_nodes.iter().map(device).collect(),
         ..DeviceGrant::default()

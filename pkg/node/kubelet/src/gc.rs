@@ -12,7 +12,6 @@ use kubelet_base::machine::{FileSystem, file_system};
 use kubelet_base::names;
 use kubelet_base::warn_once;
 use kubelet_volumes::volumes::{PodVolumes, TearDownScope};
-use sorting::Sort as _;
 
 pub use self::images::SharedImageGc;
 use crate::kubelet::Kubelet;
@@ -109,7 +108,7 @@ pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>, kept: usize) -> Resu
     let mut used_sandboxes = HashSet::new();
     let mut outcome = Ok(());
     for ((uid, _), mut group) in groups {
-        group.sort_stable_by_key(|c| std::cmp::Reverse((c.metadata.as_ref().map(|m| m.attempt), c.created_at)));
+        group.sort_by_key(|c| std::cmp::Reverse((c.metadata.as_ref().map(|m| m.attempt), c.created_at)));
         for (at, container) in group.iter().enumerate() {
             let ended =
                 matches!(container.state(), v1::ContainerState::ContainerExited | v1::ContainerState::ContainerCreated);
@@ -123,7 +122,7 @@ pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>, kept: usize) -> Resu
     }
     let mut newest: HashSet<String> = HashSet::new();
     let mut sandboxes = runtime.list_pod_sandboxes(None).await?;
-    sandboxes.sort_stable_by_key(|s| std::cmp::Reverse((s.metadata.as_ref().map(|m| m.attempt), s.created_at)));
+    sandboxes.sort_by_key(|s| std::cmp::Reverse((s.metadata.as_ref().map(|m| m.attempt), s.created_at)));
     for sandbox in sandboxes {
         let Some(uid) = sandbox.labels.get(names::POD_UID) else { continue };
         let is_newest = newest.insert(uid.clone());

@@ -27,7 +27,6 @@ use kubelet_volumes::volumes::{self, Directories};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sorting::CollectTree as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::cgroups::CgroupManager;
@@ -247,7 +246,7 @@ impl Kubelet {
             all.extend(self.claims.health(pod, container));
             (!all.is_empty()).then(|| (container.name.clone(), all))
         };
-        pod.all_containers().filter_map(of).collect_tree()
+        pod.all_containers().filter_map(of).collect()
     }
 
     /// The UIDs of the pods that run or may still start.

@@ -7,7 +7,6 @@ use std::str::FromStr;
 
 use apimachinery::quantity::{Quantity, QuantityFormat};
 use kubelet_base::machine::{FileSystem, file_system, meminfo};
-use sorting::CollectTree as _;
 
 /// Why a text is not a list of thresholds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -152,7 +151,7 @@ impl Default for EvictionThresholds {
                 (EvictionSignal::ImagefsInodesFree, five),
             ]
             .into_iter()
-            .collect_tree(),
+            .collect(),
         )
     }
 }

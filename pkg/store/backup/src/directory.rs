@@ -9,7 +9,6 @@ use std::path::Path;
 
 use component_base::durable;
 use serde::{Deserialize, Serialize};
-use sorting::Sort as _;
 
 use crate::archive::{self, ArchiveError, SnapshotContents, SnapshotHeader};
 use crate::error::Error;
@@ -140,7 +139,7 @@ pub fn list(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
             all.extend(look(directory, name)?);
         }
     }
-    all.sort_stable_by(|a, b| (a.header.created, &a.name).cmp(&(b.header.created, &b.name)));
+    all.sort_by(|a, b| (a.header.created, &a.name).cmp(&(b.header.created, &b.name)));
     Ok(all)
 }
 
@@ -179,7 +178,7 @@ pub fn prune(directory: &Path, name: &str, node: &str, keep: usize) -> Result<Ve
     check_name(name)?;
     let mut ours: Vec<(u64, String)> =
         list(directory)?.iter().filter_map(|listed| Some((listed.time_as(name, node)?, listed.name.clone()))).collect();
-    ours.sort_stable();
+    ours.sort();
     ours.truncate(ours.len().saturating_sub(keep));
     for (_, name) in &ours {
         let path = directory.join(name);

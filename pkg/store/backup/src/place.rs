@@ -10,7 +10,6 @@ use component_base::cleanup::remove_tree;
 use component_base::durable::{self, sync};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
-use sorting::Sort as _;
 
 use crate::{Error, mounted};
 
@@ -98,7 +97,7 @@ pub(crate) fn kept(current: &Path) -> Vec<PathBuf> {
     let number = |path: &PathBuf| name(path).strip_prefix(&prefix)?.parse::<u64>().ok();
     let entries = current.parent().and_then(|parent| fs::read_dir(parent).ok()).into_iter().flatten().flatten();
     let mut kept: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| number(path).is_some()).collect();
-    kept.sort_stable_by_key(number);
+    kept.sort_by_key(number);
     kept
 }
 

@@ -13,7 +13,6 @@ use object_store::aws::{self, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
 use sha2::{Digest as _, Sha256};
-use sorting::Sort as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::Instant;
 
@@ -195,7 +194,7 @@ impl Bucket {
             Some(BucketObject { name: parts.join("/"), size: meta.size, etag: meta.e_tag, modified })
         };
         let mut objects: Vec<BucketObject> = found.into_iter().filter_map(object).collect();
-        objects.sort_stable_by(|a, b| a.name.cmp(&b.name));
+        objects.sort_by(|a, b| a.name.cmp(&b.name));
         objects
     }
 

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures::future::try_join;
-use sorting::CollectTree as _;
 
 use crate::checksum::Checksum;
 use crate::objects::BucketObject;
@@ -65,7 +64,7 @@ pub(crate) type Log = BTreeMap<LogSegment, StoredSegment>;
 /// The clusters that have a folder of segments or of checksums.
 pub(crate) async fn clusters(bucket: &Bucket) -> Result<BTreeSet<u64>, Error> {
     let (logs, checksums) = try_join(bucket.folders_in(LOG), bucket.folders_in(CHECKSUMS)).await?;
-    Ok(logs.iter().chain(&checksums).filter_map(|name| u64::from_str_radix(name, 16).ok()).collect_tree())
+    Ok(logs.iter().chain(&checksums).filter_map(|name| u64::from_str_radix(name, 16).ok()).collect())
 }
 
 /// The segments that begin at one of these revisions.

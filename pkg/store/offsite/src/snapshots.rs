@@ -6,7 +6,6 @@ use backup::directory::{ListedSnapshot, check_name, time_of};
 use backup::{Archive, SnapshotHeader};
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::checksum::Checksum;
 use crate::keys::{self, RecoveryKey};
@@ -73,7 +72,7 @@ impl Bucket {
     pub(crate) async fn remotes(&self, objects: &[BucketObject]) -> Result<Vec<RemoteSnapshot>, Error> {
         let find =
             |name: String| objects.binary_search_by(|one| one.name.cmp(&name)).ok().map(|at| objects[at].clone());
-        let names: BTreeSet<&str> = objects.iter().map(|object| without_ending(&object.name)).collect_tree();
+        let names: BTreeSet<&str> = objects.iter().map(|object| without_ending(&object.name)).collect();
         let mut describing = Vec::new();
         for name in names.into_iter().filter(|name| check_name(name).is_ok()) {
             let data = find(format!("{name}.age"));
@@ -85,7 +84,7 @@ impl Bucket {
         }
         let found: Vec<_> = stream::iter(describing).buffered(PARALLEL).try_collect().await?;
         let mut all: Vec<RemoteSnapshot> = found.into_iter().flatten().collect();
-        all.sort_stable_by(|a, b| (a.header().created, &a.listed.name).cmp(&(b.header().created, &b.listed.name)));
+        all.sort_by(|a, b| (a.header().created, &a.listed.name).cmp(&(b.header().created, &b.listed.name)));
         Ok(all)
     }
 

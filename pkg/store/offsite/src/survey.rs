@@ -7,7 +7,6 @@ use backup::lineage::ReplacedCluster;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
-use sorting::Sort as _;
 
 use crate::lines::{BackupEntry, BackupLines, LineId};
 use crate::segments::{self, Log};
@@ -144,7 +143,7 @@ impl BucketSurvey {
     /// The snapshots of a cluster, newest first.
     pub(crate) fn snapshots_of(&self, cluster: u64) -> Vec<&RemoteSnapshot> {
         let mut own: Vec<_> = self.snapshots.iter().filter(|one| one.header().cluster == Some(cluster)).collect();
-        own.sort_stable_by(|a, b| b.order().cmp(&a.order()));
+        own.sort_by(|a, b| b.order().cmp(&a.order()));
         own
     }
 

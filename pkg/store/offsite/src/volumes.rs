@@ -107,7 +107,7 @@ impl VolumeFolder {
     /// Names the recipients, in whatever order they were given.
     pub fn fingerprint(&self) -> String {
         let mut all: Vec<String> = self.recipients.iter().map(AgeRecipient::fingerprint).collect();
-        sorting::Sort::sort_stable(&mut all[..]);
+        all.sort();
         all.join(" ")
     }
 

@@ -175,7 +175,6 @@ impl LoadedCheckpoint {
             commit(&mut transaction, Some((meta, state)), |table| {
                 // Sorted by key, so that neighbouring pages are written once.
                 let mut changes: Vec<_> = changes.iter().collect();
-                #[expect(clippy::disallowed_methods, reason = "a checkpoint may have a million changes")]
                 changes.sort_unstable_by_key(|(key, _)| *key);
                 for (key, change) in changes {
                     match change {

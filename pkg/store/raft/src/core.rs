@@ -12,7 +12,6 @@ use mvcc::{Store, TransactionOutcome};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Raft, ServerState};
 use parking_lot::Mutex;
-use sorting::CollectTree as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -177,7 +176,7 @@ impl MemberCore {
     pub(crate) fn nodes(&self) -> BTreeMap<u64, PeerNode> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        metrics.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect_tree()
+        metrics.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect()
     }
 
     /// Log position of the newest membership that includes this member, committed or not.

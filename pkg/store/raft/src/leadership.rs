@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
-use sorting::CollectTree as _;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -50,7 +49,7 @@ pub(crate) async fn follow_roster(core: Arc<MemberCore>, roster: watch::Sender<M
     loop {
         let is_other = |id: &u64| *id != core.identity.id();
         let others = core.nodes().into_iter().filter(|(id, _)| is_other(id)).map(|(id, node)| (id, node.address));
-        let new = MemberRoster { others: others.collect_tree(), other_leader: core.leader().filter(is_other) };
+        let new = MemberRoster { others: others.collect(), other_leader: core.leader().filter(is_other) };
         roster.send_if_modified(|value| std::mem::replace(value, new) != *value);
         if changes.changed().await.is_err() {
             return;

@@ -9,7 +9,6 @@ use component_base::task::spawn_returning;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, RaftState, ServerState};
-use sorting::CollectTree as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::core::{Leader, MemberCore};
@@ -42,7 +41,7 @@ impl MemberCore {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<u64> = membership.voter_ids().collect_tree();
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let leads = metrics.state == ServerState::Leader;
         let describe = |(id, node): (&u64, &PeerNode)| {
             let own = *id == self.identity.id();

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
-use sorting::Sort as _;
 use tokio::time::{Instant, timeout};
 
 use crate::core::MemberCore;
@@ -227,7 +226,7 @@ impl MembershipReconciler {
 fn successors(core: &MemberCore) -> Vec<Member> {
     let mut others = core.members_here();
     others.retain(|member| member.voter && !member.leader && member.reachable());
-    others.sort_stable_by_key(|member| (core.shuns(member.id), std::cmp::Reverse(member.matched)));
+    others.sort_by_key(|member| (core.shuns(member.id), std::cmp::Reverse(member.matched)));
     others
 }
 

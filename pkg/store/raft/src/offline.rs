@@ -15,7 +15,6 @@ use mvcc::Store;
 use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorage;
-use sorting::Sort as _;
 
 use crate::checkpoint::{CheckpointError, CheckpointMeta, LoadedCheckpoint};
 use crate::config::Config;
@@ -115,7 +114,7 @@ pub fn read(path: &Path) -> Result<OfflineStore, OpenError> {
     let others = membership.nodes().filter(|(id, _)| **id != owner.member);
     let other = |node: &PeerNode| PeerMember { name: node.name.clone(), address: node.address.clone() };
     let mut others: Vec<PeerMember> = others.map(|(_, node)| other(node)).collect();
-    others.sort_stable();
+    others.sort();
     Ok(OfflineStore {
         others,
         learner: !membership.voter_ids().any(|id| id == owner.member),

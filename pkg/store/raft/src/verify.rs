@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mvcc::{HistoryLimits, Store};
-use sorting::Sort as _;
 
 use crate::checkpoint::{self, CheckpointError, LoadedCheckpoint};
 use crate::config::Config;
@@ -96,7 +95,7 @@ fn marker(path: &Path) -> VerifiedFile {
 
 fn segments(disk: &dyn Disk) -> io::Result<Vec<VerifiedFile>> {
     let mut names: Vec<_> = disk.list()?.into_iter().filter(|name| segment_id(name).is_some()).collect();
-    names.sort_stable();
+    names.sort();
     let mut found = Vec::new();
     let mut next = None;
     let count = names.len();

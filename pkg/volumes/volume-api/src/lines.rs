@@ -10,7 +10,6 @@ use apimachinery::json;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::counter::CopyCounter;
 
@@ -215,7 +214,7 @@ impl LineView {
         }
 
         let others = backups.iter().zip(self.origins(backups)).filter(|(_, origin)| *origin != BackupOrigin::Own);
-        let others: BTreeSet<&String> = others.map(|(it, _)| self.line_of(it)).chain(&self.dropped).collect_tree();
+        let others: BTreeSet<&String> = others.map(|(it, _)| self.line_of(it)).chain(&self.dropped).collect();
         let inherits = self.own.began.is_some() && self.has_taken_over(now);
         let governs = |line: &String| *line == self.own.id || inherits && !others.contains(line);
         backups.iter().filter(|backup| governs(self.line_of(backup))).collect()

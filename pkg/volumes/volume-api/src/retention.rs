@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use sorting::Sort as _;
 
 use crate::counter::credible_times;
 use crate::lines::{DatedBackup, LineView};
@@ -36,7 +35,7 @@ impl Retention {
     pub fn expired<'a>(self, lines: &LineView, backups: &'a [DatedBackup], own: Timestamp) -> Vec<&'a DatedBackup> {
         let mut scheduled = lines.governed(backups, own);
         scheduled.retain(|backup| backup.label.as_ref().is_none_or(|label| !label.is_requested));
-        scheduled.sort_stable_by_key(|backup| (backup.time != own, Reverse(backup.counter())));
+        scheduled.sort_by_key(|backup| (backup.time != own, Reverse(backup.counter())));
 
         let mut kept = self.kept(scheduled.iter().map(|backup| backup.time).collect());
         kept.extend(self.kept(scheduled.iter().filter(|it| !it.is_damaged).map(|it| it.time).collect()));

@@ -6,7 +6,6 @@ use std::time::Duration;
 use apimachinery::duration::parse_go_duration;
 use apimachinery::json;
 use jiff::Timestamp;
-use sorting::CollectTree as _;
 
 use crate::counter::is_in_future;
 use crate::record::NodeLoss;
@@ -54,8 +53,7 @@ pub enum StandbySettingsError {
 impl StandbySettings {
     /// The annotation for the volumes of a class. `None` if the class has none of the parameters.
     pub fn annotation_for(parameters: &BTreeMap<String, String>) -> Result<Option<String>, StandbySettingsError> {
-        let own: BTreeMap<_, _> =
-            parameters.iter().filter(|(key, _)| PARAMETERS.contains(&key.as_str())).collect_tree();
+        let own: BTreeMap<_, _> = parameters.iter().filter(|(key, _)| PARAMETERS.contains(&key.as_str())).collect();
         if own.is_empty() {
             return Ok(None);
         }

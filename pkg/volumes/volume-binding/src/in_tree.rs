@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use apimachinery::json;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolumeSpec, SecretReference};
 use serde::Deserialize;
-use sorting::CollectTree as _;
 
 const AWS: &str = "ebs.csi.aws.com";
 const AZURE_DISK: &str = "disk.csi.azure.com";
@@ -171,7 +170,7 @@ impl InTreeDisk {
             VSPHERE => vec![("storagepolicyname", self.storage_policy_name.clone())],
             _ => Vec::new(),
         };
-        all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect_tree()
+        all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }
 }
 

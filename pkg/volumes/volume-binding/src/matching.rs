@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use compact_str::CompactString;
-use sorting::Sort as _;
 
 use crate::claim::Claim;
 use crate::volume::Volume;
@@ -94,7 +93,7 @@ impl VolumeCandidates {
                 found.free.push(volume.clone());
             }
         }
-        found.free.sort_stable_by(|a, b| (a.bytes, &a.name).cmp(&(b.bytes, &b.name)));
+        found.free.sort_by(|a, b| (a.bytes, &a.name).cmp(&(b.bytes, &b.name)));
         found
     }
 

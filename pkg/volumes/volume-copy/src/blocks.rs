@@ -12,7 +12,6 @@ use std::path::Path;
 use std::time::Instant;
 
 use rustic_core::DataId;
-use sorting::Sort as _;
 
 use crate::entry::FileStamp;
 use crate::error::{AtPath as _, Error, Result};
@@ -196,7 +195,7 @@ impl<'a> BlockStage<'a> {
             let bytes = staged.assemble(chunk, offset, length, present, packer)?;
             Ok((offset, packer.add_chunk(&bytes[..length])?))
         })?);
-        ids.sort_stable_by_key(|(offset, _)| *offset);
+        ids.sort_by_key(|(offset, _)| *offset);
         Ok(ids.into_iter().map(|(_, id)| id).collect())
     }
 }

@@ -9,7 +9,6 @@ use rustic_core::{
     ConfigOptions, Credentials, Id, IndexedFullStatus, IndexedIdsStatus, KeyOptions, OpenStatus, Repository,
     RepositoryBackends, RepositoryOptions, RusticResult, TreeId,
 };
-use sorting::Sort as _;
 use volume_api::files::{FileError, FileKind, is_id};
 use volume_api::job::CopyMethod;
 use volume_api::keys::Password;
@@ -232,7 +231,7 @@ impl VolumeRepository {
             }
         }
 
-        all.sort_stable_by_key(|snapshot| dated(snapshot).counter());
+        all.sort_by_key(|snapshot| dated(snapshot).counter());
         Ok((all, unreadable))
     }
 

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
-use sorting::Sort as _;
 use volume_api::room::RoomNeed;
 
 use crate::entry::{FileEntry, FileStamp};
@@ -156,7 +155,7 @@ fn sorted_names(directory: &OwnedFd) -> rustix::io::Result<Vec<CString>> {
             names.push(name);
         }
     }
-    names.sort_stable();
+    names.sort();
     Ok(names)
 }
 
@@ -180,6 +179,6 @@ pub(crate) fn attributes(path: &Path) -> rustix::io::Result<Vec<(String, Vec<u8>
             length => all.push((name.to_owned(), value[..length?].to_vec())),
         }
     }
-    all.sort_stable();
+    all.sort();
     Ok(all)
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use client::ObjectKey;
 use jiff::Timestamp;
-use sorting::CollectTree as _;
 use volume_api::inventory::{DataRole, HeldData};
 use volume_api::record::{DataFault, VolumeRecord};
 use volume_api::stamp::{DataStamp, DataVersion};
@@ -140,7 +139,7 @@ pub fn verdict(facts: &ClusterFacts, volume: &LocalVolume) -> DataVerdict {
 pub(crate) fn unheard(facts: &ClusterFacts, volume: &LocalVolume) -> BTreeSet<String> {
     let is_restored = known_version(facts, volume).is_some_and(|known| known.cluster != facts.cluster);
     let is_unheard = |node: &&String| facts.is_silent(node) && (is_restored || volume.record.unheard.contains(*node));
-    facts.nodes.keys().filter(is_unheard).cloned().collect_tree()
+    facts.nodes.keys().filter(is_unheard).cloned().collect()
 }
 
 #[derive(Clone, Copy, Debug)]

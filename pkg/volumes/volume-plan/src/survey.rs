@@ -7,7 +7,6 @@ use client::{Api, Cached as _, Client};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::ListParams;
-use sorting::Sort as _;
 use volume_api::inventory::{DataRole, HeldData};
 use volume_api::record::{DataFault, OldDirectory};
 use volume_api::volume::{LocalVolume, VolumeError};
@@ -83,7 +82,7 @@ pub async fn local_volumes(client: &Client) -> kube::Result<(Vec<LocalVolume>, V
             Err(error) => unreadable.push(error.to_string()),
         }
     }
-    volumes.sort_stable_by(|a, b| a.claim.cmp(&b.claim));
+    volumes.sort_by(|a, b| a.claim.cmp(&b.claim));
     Ok((volumes, unreadable))
 }
 

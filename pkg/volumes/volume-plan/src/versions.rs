@@ -3,7 +3,6 @@
 use client::ObjectKey;
 use component_base::hash::fnv32a;
 use jiff::{SignedDuration, Timestamp};
-use sorting::Sort as _;
 use volume_api::catalogue::{BackupEntry, BackupOrigin};
 use volume_api::inventory::{DataRole, HeldData};
 use volume_api::volume::LocalVolume;
@@ -144,14 +143,14 @@ pub fn list<'a>(facts: &'a ClusterFacts, claim: &ObjectKey) -> Vec<ClaimVersion<
             || volume.is_some_and(|volume| volume.record.is_granted(&entry.repository, entry.time))
     };
     let mut all: Vec<_> = facts.backups.entries.iter().filter(is_listed).map(ClaimVersion::of_backup).collect();
-    all.sort_stable_by_key(|version| version.recency().counter);
+    all.sort_by_key(|version| version.recency().counter);
 
     for (node, held) in facts.all_held().filter(|(node, held)| is_version_of(facts, claim, node, held)) {
         let version = ClaimVersion::of_held(facts, node, held);
         let earlier = all.iter().rposition(|other| other.recency().compare(&version.recency()).is_le());
         all.insert(earlier.map_or(0, |index| index + 1), version);
     }
-    all.sort_stable_by_key(|version| version.kind == VersionKind::Current);
+    all.sort_by_key(|version| version.kind == VersionKind::Current);
     all
 }
 

@@ -8,7 +8,6 @@ use component_base::task::spawn_blocking;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Secret;
 use offsite::{RecoveryKey, VolumeFolder};
-use sorting::Sort as _;
 use tokio::runtime::Handle;
 use volume_api::files::{FileAction, FileError, FileReply, FileRequest, FileResult, RepositoryName, is_id};
 use volume_api::keys::{self, Password};
@@ -59,7 +58,7 @@ impl BackupPlace {
                 },
             };
             let mut names: Vec<_> = names.iter().filter_map(|name| RepositoryName::parse(name)).collect();
-            names.sort_stable();
+            names.sort();
             Ok(names)
         })
     }

@@ -7,7 +7,6 @@ use client::ObjectKey;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::Secret;
-use sorting::{CollectTree as _, Sort as _};
 use volume_api::catalogue::{BackupEntry, BackupListing, BackupOrigin};
 use volume_api::files::{FileError, RepositoryName};
 use volume_api::keys;
@@ -46,10 +45,10 @@ impl BackupShelf {
             let BackupPlace::Bucket(folder) = &self.place else { return Ok(view) };
 
             let lines = folder.lines().await.map_err(from_bucket)?;
-            view.current = lines.current().iter().map(|line| line.id.to_string()).collect_tree();
-            view.branches = lines.branches().map(|line| line.id.to_string()).collect_tree();
-            view.dropped = lines.all().iter().filter(|it| it.is_dropped).map(|it| it.id.to_string()).collect_tree();
-            view.began = lines.all().iter().map(|line| (line.id.to_string(), line.began_at())).collect_tree();
+            view.current = lines.current().iter().map(|line| line.id.to_string()).collect();
+            view.branches = lines.branches().map(|line| line.id.to_string()).collect();
+            view.dropped = lines.all().iter().filter(|it| it.is_dropped).map(|it| it.id.to_string()).collect();
+            view.began = lines.all().iter().map(|line| (line.id.to_string(), line.began_at())).collect();
             Ok(view)
         })
     }
@@ -117,7 +116,7 @@ impl ShelfContents {
     }
 
     fn judge(&mut self, lines: &LineView) {
-        self.backups.sort_stable_by_key(|it| (it.repository.claim.clone(), it.copy.backup.counter()));
+        self.backups.sort_by_key(|it| (it.repository.claim.clone(), it.copy.backup.counter()));
         for of_claim in self.backups.chunk_by_mut(|a, b| a.repository.claim == b.repository.claim) {
             let origins = lines.origins(&of_claim.iter().map(|it| it.copy.backup.clone()).collect::<Vec<_>>());
             for (backup, origin) in of_claim.iter_mut().zip(origins) {

@@ -8,7 +8,6 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, ApiResult};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use crate::{Attributes, Authorizer, PermissionCheck, Plugin};
 
@@ -78,7 +77,7 @@ fn changed_drivers<'a>(new: &'a Value, old: &'a Value) -> BTreeSet<&'a str> {
     let old = old.array_at("status/devices");
     let changed =
         new.iter().filter(|device| !old.contains(device)).chain(old.iter().filter(|device| !new.contains(device)));
-    changed.map(|device| device.str_at("driver")).collect_tree()
+    changed.map(|device| device.str_at("driver")).collect()
 }
 
 /// Whether the user is a pod on the one node for which the claim is allocated.

@@ -48,7 +48,6 @@ pub use topology_labels::PodTopologyLabels;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 /// Marks a kubelet's copy of a static pod.
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
@@ -85,7 +84,7 @@ fn default_of(objects: Vec<Arc<Value>>, annotations: &[&str]) -> Option<Arc<Valu
             .is_some_and(|have| annotations.iter().any(|a| have.get(*a).and_then(Value::as_str) == Some("true")))
     };
     let mut candidates: Vec<Arc<Value>> = objects.into_iter().filter(marked).collect();
-    candidates.sort_stable_by(|a, b| {
+    candidates.sort_by(|a, b| {
         b.meta_str("creationTimestamp").cmp(a.meta_str("creationTimestamp")).then_with(|| a.name().cmp(b.name()))
     });
     candidates.into_iter().next()

@@ -10,7 +10,6 @@ use apimachinery::{ApiError, ApiResult};
 use async_trait::async_trait;
 use cel::{CompileError, CostBudget, EvalError, Program, Type, Variables};
 use serde_json::Value;
-use sorting::Sort as _;
 
 use super::KindResolver;
 use super::active::{ActivePolicies, PolicyConfigError, PolicyInvocation, given};
@@ -155,7 +154,7 @@ fn judge(definition: &PolicyDefinition<Validations>, activation_data: &Activatio
         reason: validation.reason,
         ..FailedValidation::new(index, validation.message(&variables, &mut budget))
     }));
-    failed_validations.sort_stable_by_key(|failed_validation| failed_validation.index);
+    failed_validations.sort_by_key(|failed_validation| failed_validation.index);
     let mut budget = CostBudget::new(CostBudget::REQUEST_MAX);
     for annotation in annotations {
         if let Err(why) = annotation.publish(activation_data.subject().a, &definition.name, &variables, &mut budget)

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, ApiResult, GroupResource};
 use serde_json::Value;
-use sorting::CollectTree as _;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::extended::extended_usage;
@@ -106,7 +105,7 @@ impl ResourceQuota {
         if !matches(quota, a.group, a.resource, new) {
             return Ok(None);
         }
-        let hard: BTreeSet<String> = amounts(quota.at("status/hard")).into_keys().collect_tree();
+        let hard: BTreeSet<String> = amounts(quota.at("status/hard")).into_keys().collect();
         if a.group.is_empty()
             && a.resource == "pods"
             && let Some(missing) = missing_constraints(new, &hard)
@@ -201,7 +200,7 @@ fn check(a: &Attributes<'_>, new: &Value, quota: &Value, delta: &Amounts) -> Api
                 && used.get(*name).copied().unwrap_or_default() + **delta > *limit
         })
         .map(|(name, _)| name.clone())
-        .collect_tree();
+        .collect();
     if exceeded.is_empty() {
         return Ok(());
     }

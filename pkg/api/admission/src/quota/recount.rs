@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::extended::extended_usage;
 use super::scopes::matches;
@@ -32,8 +31,8 @@ fn owned((group, resource): (&str, &str)) -> (String, String) {
 
 /// The usage for each limit in the quota's status. `objects` has the objects of the [`watched_resources`].
 pub fn recount<T: Borrow<Value>>(quota: &Value, objects: &BTreeMap<(String, String), Vec<T>>, now: i64) -> Amounts {
-    let hard: BTreeSet<String> = amounts(quota.at("status/hard")).into_keys().collect_tree();
-    let mut used: Amounts = hard.iter().map(|name| (name.clone(), Quantity::ZERO)).collect_tree();
+    let hard: BTreeSet<String> = amounts(quota.at("status/hard")).into_keys().collect();
+    let mut used: Amounts = hard.iter().map(|name| (name.clone(), Quantity::ZERO)).collect();
     let listed = |kind| objects.get(&owned(kind)).map_or(&[][..], Vec::as_slice);
     for ((group, resource), objects) in objects {
         let is_counted = |object: &&Value| !object.namespace().is_empty() && matches(quota, group, resource, object);

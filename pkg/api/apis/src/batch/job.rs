@@ -6,7 +6,6 @@ use apimachinery::tree::json;
 use apimachinery::validation::is_dns1123_label;
 use apimachinery::{Object, duration::human_duration, meta::ObjectExt, meta::object_mut};
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use super::{job_spec, job_status, job_update};
 use crate::cells::age;
@@ -153,7 +152,7 @@ fn generated_selector(errors: &mut ErrorList, at: &Path, job: &Object) {
             Some(_) => {}
         }
     }
-    let expected = expected.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect_tree();
+    let expected = expected.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
     if LabelSelector::from_value(spec.get("selector")).is_ok_and(|s| !s.matches_map(Some(&expected))) {
         errors.push(Error::invalid(
             &at.child("selector"),

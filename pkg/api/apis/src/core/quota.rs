@@ -6,7 +6,6 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use crate::cells::age;
 use crate::check::excerpt;
@@ -32,7 +31,7 @@ pub const RESOURCE_QUOTA: ResourceRow = ResourceRow {
         validate: validate_quota,
         validate_update: |new, old| {
             let mut errors = validate_quota(new);
-            let scopes = |o: &Object| o.field("spec").texts("scopes").map(str::to_owned).collect_tree::<BTreeSet<_>>();
+            let scopes = |o: &Object| o.field("spec").texts("scopes").map(str::to_owned).collect::<BTreeSet<_>>();
             if scopes(new) != scopes(old) {
                 let value = new.field("spec").field("scopes").clone();
                 errors.push(Error::invalid(&Path::new("spec").child("scopes"), value, "field is immutable"));

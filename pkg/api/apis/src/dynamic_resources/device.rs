@@ -5,7 +5,6 @@ use apimachinery::quantity::Quantity;
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::taint::validate_taint;
 use super::{items, qualified_name, unique};
@@ -171,7 +170,7 @@ pub fn binding_conditions(errors: &mut ErrorList, at: &Path, owner: &Value) {
         items(errors, &at.child(field), owner.list(field), CONDITIONS_MAX, &rule);
     }
     let [wanted, failing] = FIELDS.map(|field| owner.texts(field).collect::<Vec<_>>());
-    let is_wanted: std::collections::BTreeSet<_> = wanted.iter().collect_tree();
+    let is_wanted: std::collections::BTreeSet<_> = wanted.iter().collect();
     for (field, list) in [(FIELDS[0], &wanted), (FIELDS[1], &failing)] {
         let is_repeated = repeats(list);
         for (i, name) in list.iter().enumerate() {

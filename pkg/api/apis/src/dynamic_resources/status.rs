@@ -6,7 +6,6 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::is_dns1123_label;
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::request::DeviceRequestNames;
 use super::taint::validate_toleration;
@@ -44,7 +43,7 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
         }
     });
     let allocation = status.field("allocation");
-    let allocated: BTreeSet<String> = allocation.field("devices").list("results").iter().map(device_key).collect_tree();
+    let allocated: BTreeSet<String> = allocation.field("devices").list("results").iter().map(device_key).collect();
     unique(&mut errors, &at.child("devices"), status.list("devices"), usize::MAX, device_key, &|errors, at, device| {
         device_status(errors, at, device, &allocated);
     });

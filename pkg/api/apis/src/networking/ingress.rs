@@ -6,7 +6,6 @@ use apimachinery::validation::{
 };
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::GROUP;
 use crate::addresses::{legacy_ip, sloppy_ip};
@@ -311,7 +310,7 @@ fn cells(ingress: &Object, now: i64) -> Vec<Value> {
     let addresses: std::collections::BTreeSet<&str> = addresses
         .map(|i| if i.text("ip").is_empty() { i.text("hostname") } else { i.text("ip") })
         .filter(|a| !a.is_empty())
-        .collect_tree();
+        .collect();
     let ports = if spec.list("tls").is_empty() { "80" } else { "80, 443" };
     vec![
         ingress.name().into(),

@@ -6,7 +6,6 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name, is_valid_label_value};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use crate::check;
 use crate::tree::JsonFields;
@@ -158,7 +157,7 @@ fn keys_in_selector(errors: &mut ErrorList, at: &Path, term: &Value, selector: &
     if term.list("matchLabelKeys").is_empty() {
         return;
     }
-    let mut seen: BTreeSet<&str> = selector.entries("matchLabels").map(|(key, _)| key).collect_tree();
+    let mut seen: BTreeSet<&str> = selector.entries("matchLabels").map(|(key, _)| key).collect();
     for key in selector.list("matchExpressions").iter().map(|e| e.text("key")) {
         let position = term.texts("matchLabelKeys").collect::<Vec<_>>().iter().rposition(|k| *k == key);
         if let Some(i) = position.filter(|_| seen.contains(key)) {

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::{is_dns1123_label, is_valid_port_name, is_valid_port_num};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::fields::{Container, PodSpec};
 use super::volume::Volumes;
@@ -96,7 +95,7 @@ fn restart_policy(errors: &mut ErrorList, at: &Path, container: &Value, fields: 
 }
 
 fn init(errors: &mut ErrorList, list_at: &Path, containers: &[Value], context: &ContainerValidationContext<'_>) {
-    let mut names: BTreeSet<&str> = items(context.fields.containers).iter().map(|c| c.text("name")).collect_tree();
+    let mut names: BTreeSet<&str> = items(context.fields.containers).iter().map(|c| c.text("name")).collect();
     for (i, container) in containers.iter().enumerate() {
         let at = list_at.index(i);
         let fields = &Container::of(container);
@@ -152,7 +151,7 @@ fn is_set(value: &Value) -> bool {
 
 fn ephemeral(errors: &mut ErrorList, at: &Path, containers: &[Value], context: &ContainerValidationContext<'_>) {
     let lists = [context.fields.containers, context.fields.init_containers].map(items);
-    let others: BTreeSet<&str> = lists.into_iter().flatten().map(|c| c.text("name")).collect_tree();
+    let others: BTreeSet<&str> = lists.into_iter().flatten().map(|c| c.text("name")).collect();
     let mut names = others.clone();
     const WHY: &str = "cannot be set for an Ephemeral Container";
     for (i, container) in containers.iter().enumerate() {

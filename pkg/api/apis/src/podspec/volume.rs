@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::is_dns1123_label;
 use serde_json::Value;
-use sorting::{CollectTree as _, Sort as _};
 
 use super::fields::Container;
 use super::volume_sources;
@@ -18,7 +17,7 @@ pub type Volumes<'a> = BTreeMap<&'a str, &'a Value>;
 pub fn validate_all<'a>(errors: &mut ErrorList, spec_at: &Path, volumes: &'a [Value], pod_name: &str) -> Volumes<'a> {
     let mut legal = Volumes::new();
     let ephemeral: BTreeSet<_> =
-        volumes.iter().filter(|volume| volume.has("ephemeral")).map(|volume| volume.text("name")).collect_tree();
+        volumes.iter().filter(|volume| volume.has("ephemeral")).map(|volume| volume.text("name")).collect();
     for (i, volume) in volumes.iter().enumerate() {
         let at = spec_at.child("volumes").index(i);
         let before = errors.len();
@@ -84,7 +83,7 @@ const SOURCES: &[&str] = &[
 fn source(errors: &mut ErrorList, at: &Path, volume: &Value, pod_name: &str) {
     let fields = volume.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
     let mut given: Vec<usize> = fields.filter_map(|(name, _)| SOURCES.iter().position(|s| s == name)).collect();
-    given.sort_stable();
+    given.sort();
     let mut kinds = given.into_iter().map(|i| SOURCES[i]);
     match kinds.next() {
         None => errors.push(Error::required(at, "must specify a volume type")),
@@ -131,8 +130,8 @@ pub fn validate_mounts(
     let devices = items(fields.volume_devices);
     let mut paths = BTreeSet::new();
     let mut names = BTreeSet::new();
-    let [device_names, device_paths] = ["name", "devicePath"]
-        .map(|field| devices.iter().map(|device| device.text(field)).collect_tree::<BTreeSet<_>>());
+    let [device_names, device_paths] =
+        ["name", "devicePath"].map(|field| devices.iter().map(|device| device.text(field)).collect::<BTreeSet<_>>());
     for (i, mount) in mounts.iter().enumerate() {
         let at = || owner.child("volumeMounts").index(i);
         let name = mount.text("name");

@@ -12,7 +12,6 @@ use model::{Resource, ServedVersion};
 use registry::{AdmissionRequest, DeletionPropagation, Operation};
 use schema::Type;
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::resource::not_registered;
 
@@ -141,7 +140,7 @@ pub fn options(review: &AdmissionRequest<'_>) -> Value {
     }
     let parts = [("uid", &deletion.uid), ("resourceVersion", &deletion.resource_version)];
     let parts = parts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text.as_deref()?.into())));
-    let preconditions: Map<String, Value> = parts.collect_tree();
+    let preconditions: Map<String, Value> = parts.collect();
     if !preconditions.is_empty() {
         put("preconditions", preconditions.into());
     }

@@ -13,7 +13,6 @@ use model::{Resource, ResourceCatalogue};
 use parking_lot::Mutex;
 use registry::{ListQuery, Registry, StoredObject, Watch, WatchEvent, WatchQuery};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 /// Group and plural of definitions.
 pub const DEFINITIONS: (&str, &str) = ("apiextensions.k8s.io", "customresourcedefinitions");
@@ -65,7 +64,7 @@ impl CrdCache {
     /// The outline of each definition, by name.
     pub fn outlines(&self) -> BTreeMap<String, Arc<Value>> {
         let known = self.0.lock();
-        known.kinds.iter().map(|(name, kind)| (name.clone(), kind.definition.outline.clone())).collect_tree()
+        known.kinds.iter().map(|(name, kind)| (name.clone(), kind.definition.outline.clone())).collect()
     }
 }
 

@@ -10,7 +10,6 @@ use http::HeaderValue;
 use model::{Resource, ResourceCatalogue, ServedVersion, Subresource};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use sorting::Sort as _;
 
 /// The group version of the aggregated form. Upstream dropped `v2beta1` in 1.33.
 pub const AGGREGATED: (&str, &str) = ("apidiscovery.k8s.io", "v2");
@@ -63,7 +62,7 @@ fn groups(rows: &ResourceCatalogue) -> Vec<(&'static str, Vec<&'static str>)> {
         }
     }
     for (_, versions) in &mut groups {
-        versions.sort_stable_by_key(|version| std::cmp::Reverse(model::priority(version)));
+        versions.sort_by_key(|version| std::cmp::Reverse(model::priority(version)));
     }
     groups
 }
@@ -257,6 +256,6 @@ fn root_paths(plain: &BTreeMap<String, Value>) -> Vec<String> {
         "/version",
     ];
     let mut paths: Vec<String> = plain.keys().cloned().chain(fixed.map(str::to_owned)).collect();
-    paths.sort_stable();
+    paths.sort();
     paths
 }

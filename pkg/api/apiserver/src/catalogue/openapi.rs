@@ -18,7 +18,6 @@ use model::ResourceCatalogue;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
-use sorting::{CollectTree as _, Sort as _};
 use structural::openapi::{self, SharedOpenApiParts};
 
 use super::aggregation::AggregatedOpenApiSpec;
@@ -95,14 +94,14 @@ impl OpenApiDocuments {
     /// Entries of the v3 index; empty without custom kinds.
     pub fn index(&self) -> Map<String, Value> {
         let mut versions: Vec<(&str, &str)> = self.served().collect();
-        versions.sort_stable();
+        versions.sort();
         versions.dedup();
         let entry = |(group, version): (&str, &str)| {
             let path = format!("apis/{group}/{version}");
             let url = format!("/openapi/v3/{path}?hash={}", self.hash(group));
             (path, json!({ "serverRelativeURL": url }))
         };
-        versions.into_iter().map(entry).collect_tree()
+        versions.into_iter().map(entry).collect()
     }
 
     /// Group and version of all served custom kinds, with duplicates.

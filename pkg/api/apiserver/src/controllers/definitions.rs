@@ -11,7 +11,6 @@ use apimachinery::time::now_rfc3339;
 use futures::StreamExt as _;
 use registry::{ListQuery, ObjectChange, Registry, WatchEvent, WatchQuery, WriteCall};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::writer::{LoopbackWriter, Pending, all};
 use crate::catalogue::definitions::{DEFINITIONS, name_of};
@@ -24,7 +23,7 @@ pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
     let query = WatchQuery { resource_version: registry.revision().to_string(), ..WatchQuery::default() };
     let mut watch = registry.watch(found.resource, None, query)?;
     server.definitions.catalogue(registry);
-    let mut due: BTreeSet<String> = server.definitions.outlines().into_keys().collect_tree();
+    let mut due: BTreeSet<String> = server.definitions.outlines().into_keys().collect();
     // Definitions whose objects are being deleted: name to UID.
     let mut going: HashMap<String, String> = HashMap::new();
     loop {

@@ -15,7 +15,6 @@ use apimachinery::tree::json;
 use futures::StreamExt as _;
 use registry::{DeleteOptions, SelectionPredicate, WatchQuery};
 use serde_json::Value;
-use sorting::CollectTree as _;
 use tokio::time::Instant;
 
 use super::writer::LoopbackWriter;
@@ -52,7 +51,7 @@ struct LeaseObservations(BTreeMap<String, LeaseObservation>);
 
 impl LeaseObservations {
     fn update(&mut self, leases: &[Value], now: Instant) {
-        let seen: BTreeSet<&str> = leases.iter().map(|lease| lease.name()).collect_tree();
+        let seen: BTreeSet<&str> = leases.iter().map(|lease| lease.name()).collect();
         self.0.retain(|name, _| seen.contains(name.as_str()));
         for lease in leases {
             let renewed = lease.str_at("spec/renewTime");
@@ -106,7 +105,7 @@ fn leases(server: &ServerState) -> Vec<Value> {
 pub fn at_start(server: &ServerState) -> BTreeSet<String> {
     let leases = leases(server);
     let own = server.config.advertised().to_string();
-    leases.iter().filter_map(address_of).map(str::to_owned).chain([own]).collect_tree()
+    leases.iter().filter_map(address_of).map(str::to_owned).chain([own]).collect()
 }
 
 /// Watches the Leases of all servers, starting at the newest revision.
@@ -175,7 +174,7 @@ pub async fn leave(server: &ServerState) -> ApiResult<()> {
     let own = format!("{PREFIX}{}", server.config.name);
     let leases = leases(server);
     let others = leases.iter().filter(|lease| lease.name() != own).filter_map(address_of);
-    let others: BTreeSet<String> = others.map(str::to_owned).collect_tree();
+    let others: BTreeSet<String> = others.map(str::to_owned).collect();
     if others.is_empty() || server.readiness.is_cut_off() {
         // Without other servers, an empty list would not help anyone. Without a quorum, the write would only wait.
         return Ok(());
@@ -214,7 +213,7 @@ async fn remove(server: &ServerState, name: &str) -> ApiResult<()> {
 /// Writes the endpoints if they have changed.
 async fn publish(server: &ServerState, addresses: &BTreeSet<String>) -> ApiResult<()> {
     let slice = server.config.registry.read("discovery.k8s.io", "endpointslices", "default", "kubernetes");
-    let published: BTreeSet<String> = slice.iter().flat_map(published_in).collect_tree();
+    let published: BTreeSet<String> = slice.iter().flat_map(published_in).collect();
     if published == *addresses {
         return Ok(());
     }

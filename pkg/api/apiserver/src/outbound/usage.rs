@@ -14,7 +14,6 @@ use futures::{StreamExt as _, stream};
 use http::Request;
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
-use sorting::Sort as _;
 use tokio::time::Instant;
 
 use super::kubelets::KubeletDialer;
@@ -180,7 +179,7 @@ fn compare(before: &HashMap<String, Counters>, now: &HashMap<String, Counters>) 
             }
         }
     }
-    usages.pods.values_mut().for_each(|containers| containers.sort_stable_by(|a, b| a.0.cmp(&b.0)));
+    usages.pods.values_mut().for_each(|containers| containers.sort_by(|a, b| a.0.cmp(&b.0)));
     usages
 }
 

@@ -20,7 +20,6 @@ use base64::engine::general_purpose::STANDARD;
 use component_base::task::spawn;
 use registry::Registry;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use self::cache::AdmissionCache;
 use crate::controllers::LoopbackWriter;
@@ -106,7 +105,7 @@ impl auth::authn::BootstrapLister for TokenLister {
 fn data_of(secret: &Value) -> Data {
     let fields = secret.at("data").and_then(Value::as_object).into_iter().flatten();
     let text = |value: &Value| String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok();
-    fields.filter_map(|(key, value)| Some((key.clone(), text(value)?))).collect_tree()
+    fields.filter_map(|(key, value)| Some((key.clone(), text(value)?))).collect()
 }
 
 /// Reads objects for admission.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use apimachinery::UserInfo;
 use component_base::clock::Clock;
 use ring::digest::{SHA256, digest};
-use sorting::Sort as _;
 
 use super::bearer::{TokenAuthenticator, TokenError, VerifiedToken};
 
@@ -60,7 +59,7 @@ fn groups(data: &Data) -> Option<Vec<String>> {
         }
         groups.push(group.to_owned());
     }
-    groups.sort_stable();
+    groups.sort();
     groups.dedup();
     Some(groups)
 }

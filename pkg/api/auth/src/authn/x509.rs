@@ -7,7 +7,6 @@ use std::time::SystemTime;
 use apimachinery::{ApiError, UserInfo};
 use http::request::Parts;
 use pki::{CertificateDer, ClientSubject, ClientVerifier, fingerprint};
-use sorting::CollectTree as _;
 
 use super::{Authenticator, unauthorized};
 use crate::cache::BoundedCache;
@@ -63,7 +62,7 @@ fn user_of(subject: ClientSubject, leaf: &CertificateDer<'_>) -> UserInfo {
     let credential = format!("X509SHA256={}", fingerprint(leaf));
     let extra = [("authentication.kubernetes.io/credential-id".to_owned(), vec![credential])]
         .into_iter()
-        .collect_tree::<BTreeMap<_, _>>();
+        .collect::<BTreeMap<_, _>>();
     UserInfo { name: subject.common_name, uid: subject.uid, groups, extra }
 }
 

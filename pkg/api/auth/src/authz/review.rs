@@ -7,7 +7,6 @@ use apimachinery::fields::escape;
 use apimachinery::meta::ObjectExt;
 use apimachinery::tree::json;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::{Authorizer, Decision};
 use crate::RequestAttributes;
@@ -81,7 +80,7 @@ fn user_of(spec: &Value) -> UserInfo {
     let extra: BTreeMap<String, Vec<String>> = spec
         .get("extra")
         .and_then(Value::as_object)
-        .map(|map| map.iter().map(|(k, v)| (k.clone(), texts(v))).collect_tree())
+        .map(|map| map.iter().map(|(k, v)| (k.clone(), texts(v))).collect())
         .unwrap_or_default();
     UserInfo {
         name: spec.str_at("user").to_owned(),

@@ -7,7 +7,6 @@ use apimachinery::UserInfo;
 use async_trait::async_trait;
 use component_base::clock::Clock;
 use parking_lot::RwLock;
-use sorting::Sort as _;
 use tokio::task::JoinSet;
 
 use super::claims::{Claims, StandardClaims, listed};
@@ -98,7 +97,7 @@ impl ActiveIssuers {
         while let Some(outcome) = asked.join_next().await {
             faults.extend(outcome.map_err(|error| error.to_string()).and_then(|reached| reached).err());
         }
-        faults.sort_stable();
+        faults.sort();
         if faults.is_empty() { Ok(()) } else { Err(IssuerError::Unhealthy(faults)) }
     }
 }

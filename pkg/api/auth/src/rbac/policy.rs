@@ -8,7 +8,6 @@ use apimachinery::labels::LabelSelector;
 use apimachinery::meta::ObjectExt;
 use parking_lot::RwLock;
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use super::index::IndexedRules;
 use super::rule::RbacRule;
@@ -293,7 +292,7 @@ impl RbacState {
         let selected = |other: &ClusterRole| role.selectors.iter().any(|s| s.matches_map(other.labels.as_ref()));
         let mut names: Vec<&String> =
             self.cluster_roles.iter().filter(|(_, other)| selected(other)).map(|(name, _)| name).collect();
-        names.sort_stable();
+        names.sort();
         names.into_iter().for_each(|other| self.collect(other, seen, rules));
     }
 }

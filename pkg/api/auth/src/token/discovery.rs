@@ -5,7 +5,6 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pki::Algorithm;
 use serde_json::Value;
-use sorting::Sort as _;
 
 use super::jwt::VerifyingKey;
 
@@ -65,7 +64,7 @@ fn der_value(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
 /// The discovery document of `issuer`; `jwks_uri` is the address of the key set.
 pub fn openid_configuration(issuer: &str, jwks_uri: &str, keys: &[VerifyingKey]) -> Value {
     let mut algorithms: Vec<&str> = keys.iter().map(|k| k.algorithm.name()).collect();
-    algorithms.sort_stable();
+    algorithms.sort();
     algorithms.dedup();
     json!({
         "issuer": issuer,

@@ -7,7 +7,6 @@ use apimachinery::meta::{ObjectExt as _, object_mut};
 use apis::addresses::sloppy_ip;
 use families::Family;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 /// The listed addresses; just `None` for a headless Service.
 pub(super) fn addresses(service: &Value) -> Vec<String> {
@@ -26,7 +25,7 @@ pub(super) fn held_addresses(service: &Value) -> Vec<IpAddr> {
 pub(super) fn held_ports(service: &Value) -> BTreeSet<u16> {
     let ports = service.array_at("spec/ports").iter().filter_map(|port| port.i64_at("nodePort"));
     let ports = ports.chain(service.i64_at("spec/healthCheckNodePort"));
-    ports.filter_map(|n| u16::try_from(n).ok()).filter(|n| *n > 0).collect_tree()
+    ports.filter_map(|n| u16::try_from(n).ok()).filter(|n| *n > 0).collect()
 }
 
 pub(super) fn needs_address(service: &Value) -> bool {

@@ -9,7 +9,6 @@ use apimachinery::{ApiError, ApiResult};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
-use sorting::Sort as _;
 use storage::{CompanionWrite, EventKind, StoredObject, UpdateChange, UpdateOutcome, WatchEvent};
 use tokio::time::Instant;
 
@@ -131,7 +130,7 @@ impl Registry {
             PortContender { stored: stored.clone(), service, holder, right }
         };
         let mut rivals: Vec<PortContender> = in_use.holders.get(&port).into_iter().flatten().map(rival).collect();
-        rivals.sort_stable_by(|one, other| (one.right, &one.holder).cmp(&(other.right, &other.holder)));
+        rivals.sort_by(|one, other| (one.right, &one.holder).cmp(&(other.right, &other.holder)));
         rivals
     }
 

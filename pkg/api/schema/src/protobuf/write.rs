@@ -36,7 +36,6 @@ fn structure(type_: Type, map: &Map<String, Value>, out: &mut Vec<u8>) {
 /// Writes fields ordered by number like upstream's, which also groups the fields of an embedded message. `put` gets a
 /// field's content and its last number.
 pub(super) fn in_order<T>(present: &mut [PresentField<T>], out: &mut Vec<u8>, put: &impl Fn(&T, u8, &mut Vec<u8>)) {
-    #[expect(clippy::disallowed_methods, reason = "every message of every response is sorted here")]
     present.sort_unstable_by_key(|p| p.wire);
     fields(present, 0, out, put);
 }

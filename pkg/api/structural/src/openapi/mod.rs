@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 
 use apimachinery::tree::{JsonFields, json};
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use schemas::OpenApiVersion;
 
@@ -37,7 +36,7 @@ impl SharedOpenApiParts {
         let schemas = apps.field("components").field("schemas");
         let identity = |kind: &str| {
             let properties = schemas.field(&format!("io.k8s.api.apps.v1.{kind}")).field("properties");
-            crate::META.iter().map(|name| ((*name).to_owned(), properties.field(name).clone())).collect_tree()
+            crate::META.iter().map(|name| ((*name).to_owned(), properties.field(name).clone())).collect()
         };
         let mut parameters = BTreeMap::new();
         for (_, item) in apps.entries("paths") {

@@ -2,7 +2,6 @@
 
 use apimachinery::tree::{JsonFields, json};
 use serde_json::{Map, Value};
-use sorting::{CollectTree as _, Sort as _};
 
 use super::schemas::OpenApiVersion;
 use super::{META, PublishedKind, SharedOpenApiParts};
@@ -134,7 +133,7 @@ impl PublishedKind<'_> {
         let is_common = |name: &&str| verbs.len() == 1 && verbs[0].parameters.contains(name);
         let mut common: Vec<&str> = path.iter().copied().chain(["pretty"]).collect();
         common.extend(verbs[0].parameters.iter().copied().filter(|name| is_common(name)));
-        common.sort_stable();
+        common.sort();
         let parameter = |name: &&str| {
             let mut parameter = shared.parameters.get(*name).cloned().unwrap_or_else(|| json!({ "name": name }));
             if *name == "name" {
@@ -150,7 +149,7 @@ impl PublishedKind<'_> {
             }
             (verb.method.to_owned(), operation)
         };
-        let mut item: Map<String, Value> = verbs.iter().map(operation).collect_tree();
+        let mut item: Map<String, Value> = verbs.iter().map(operation).collect();
         item.insert("parameters".to_owned(), common.iter().map(parameter).collect());
         Value::Object(item)
     }
@@ -170,7 +169,7 @@ impl PublishedKind<'_> {
             .map(|(code, text)| {
                 ((*code).to_owned(), json!({ "description": text, "content": content(&MEDIA, &answer) }))
             })
-            .collect_tree();
+            .collect();
         responses.insert("401".to_owned(), json!({ "description": "Unauthorized" }));
         let group = self.group.trim_end_matches(".k8s.io");
         let mut operation = json!({

@@ -2,7 +2,6 @@
 
 use apimachinery::tree::{JsonFields, json};
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use super::{SharedOpenApiParts, v2_form};
 use crate::prune::make_whole;
@@ -28,7 +27,7 @@ impl OpenApiVersion {
     /// Properties of a built-in kind.
     pub fn of_shared(self, properties: &Map<String, Value>) -> Map<String, Value> {
         let form = |value: &Value| if self == Self::V2 { v2_form::of_schema(value.clone()) } else { value.clone() };
-        properties.iter().map(|(name, value)| (name.clone(), form(value))).collect_tree()
+        properties.iter().map(|(name, value)| (name.clone(), form(value))).collect()
     }
 }
 
@@ -36,7 +35,7 @@ impl OpenApiVersion {
 pub fn of_object(schema: &Value, shared: &SharedOpenApiParts, form: OpenApiVersion) -> Map<String, Value> {
     // If some fields were named, kubectl would report all others as errors.
     if form == OpenApiVersion::V2 && schema.flag(PRESERVE) {
-        return [("type".to_owned(), "object".into())].into_iter().collect_tree();
+        return [("type".to_owned(), "object".into())].into_iter().collect();
     }
     let mut published = of_part(schema, shared, form);
     let own = published.entry("properties").or_insert_with(|| json!({}));
@@ -79,7 +78,7 @@ fn of_part(schema: &Value, shared: &SharedOpenApiParts, form: OpenApiVersion) ->
             "default" | "nullable" | "allOf" | "anyOf" | "oneOf" | "not" if is_v2 => continue,
             "properties" if value.as_object().is_some_and(|all| !all.is_empty()) => {
                 let all = value.as_object().into_iter().flatten();
-                Value::Object(all.map(|(name, value)| (name.clone(), part(value))).collect_tree())
+                Value::Object(all.map(|(name, value)| (name.clone(), part(value))).collect())
             }
             "items" | "not" if value.is_object() => part(value),
             "additionalProperties" if value.is_object() => part(value),

@@ -2,7 +2,6 @@
 
 use apimachinery::tree::json;
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 /// Adjusts references, and replaces a single `allOf` with the reference itself.
 pub fn of_schema(value: Value) -> Value {
@@ -19,7 +18,7 @@ pub fn of_schema(value: Value) -> Value {
                 }
                 other => (key, of_schema(other)),
             };
-            Value::Object(map.into_iter().map(moved).collect_tree())
+            Value::Object(map.into_iter().map(moved).collect())
         }
         Value::Array(items) => items.into_iter().map(of_schema).collect(),
         other => other,

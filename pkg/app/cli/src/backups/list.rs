@@ -8,7 +8,6 @@ use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
 use indicatif::HumanBytes;
 use serde::Serialize;
-use sorting::Sort as _;
 
 use crate::admin;
 use crate::output::print_table;
@@ -65,7 +64,7 @@ pub async fn run(server: &ServerSnapshots, options: BackupListOptions) -> anyhow
 
 /// A snapshot and its upload share a row.
 fn rows(mut all: Vec<ListedSnapshot>) -> Vec<SnapshotRow> {
-    all.sort_stable_by_key(|listed| listed.header.created);
+    all.sort_by_key(|listed| listed.header.created);
     let mut rows: Vec<SnapshotRow> = Vec::new();
     for ListedSnapshot { name, size, header, problem } in all {
         let (place, name) = name.rsplit_once('/').map_or(("server", &*name), |(_, inside)| ("bucket", inside));

@@ -16,7 +16,6 @@ use config::offsite::BucketOptions;
 use config::recovery_file::{self, AUTHORITY, RecoveryFile, RecoverySettings, SECRETS_KEYS, bucket_url};
 use join::protocol::ClusterInfoResponse;
 use recovery::plan::objects::shell_word;
-use sorting::CollectTree as _;
 
 use super::key_file::KeyFile;
 use super::now;
@@ -83,7 +82,7 @@ async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<Se
     if server.is_none() {
         known.retain(|key, _| !RULES.has(key, |rules| rules.is_secret || rules.is_file));
         if bucket_url(&present) == bucket_url(&file.contents.settings) {
-            known = file.contents.settings.clone().into_iter().chain(known).collect_tree();
+            known = file.contents.settings.clone().into_iter().chain(known).collect();
         }
     }
     let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
@@ -111,7 +110,7 @@ async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<Se
 /// Only a server has the values of secrets and files. Elsewhere they are descriptions.
 async fn present_settings(admin: &AdminOptions, server: Option<&LocalServer>) -> anyhow::Result<RecoverySettings> {
     let rows = shared_settings::read(admin).await?.settings;
-    let mut present: RecoverySettings = rows.into_iter().map(|row| (row.key, row.value)).collect_tree();
+    let mut present: RecoverySettings = rows.into_iter().map(|row| (row.key, row.value)).collect();
     if let Some(server) = server {
         let values = saved_settings::read(server)?.record.values(&RULES).into_iter();
         let hidden = values.filter(|(key, _)| RULES.has(key, |rules| rules.is_secret || rules.is_file));

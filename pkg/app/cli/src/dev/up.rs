@@ -12,7 +12,6 @@ use dev_cluster::record::DevCluster;
 use dev_cluster::{caller, forwarder};
 use dev_description::plan::{self, ClusterChange};
 use dev_description::{ClusterRequest, FileContext};
-use sorting::CollectTree as _;
 
 use super::choice::{self, DEFAULT_NAME};
 use super::listings::host_address;
@@ -86,7 +85,7 @@ fn read_file(file: &Path, options: &UpOptions) -> anyhow::Result<ClusterRequest>
         file_directory: working_directory.join(file.parent().unwrap_or(file)),
         working_directory,
         volumes_directory: caller::volumes_directory()?,
-        variables: std::env::vars_os().filter_map(as_text).collect_tree(),
+        variables: std::env::vars_os().filter_map(as_text).collect(),
     };
     let text: Box<dyn std::io::Read> =
         if file == "-" { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(file)?) };

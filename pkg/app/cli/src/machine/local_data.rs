@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use apimachinery::tree::json;
 use config::store::StoreOutputFormat;
-use sorting::Sort as _;
 use volume_api::inventory::DataRole;
 use volume_api::location::{COPIES, SET_ASIDE, STAMPS};
 use volume_copy::holdings;
@@ -43,7 +42,7 @@ fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Vec::new(),
         listed => listed?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?,
     };
-    paths.sort_stable();
+    paths.sort();
     Ok(paths)
 }
 

@@ -8,7 +8,6 @@ use config::volumes::{ClaimSelection, StandbyOptions};
 use failover::storage::STANDBY;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
-use sorting::Sort as _;
 use volume_api::backup_request::BackupLifetime;
 use volume_api::job::CopyMethod;
 use volume_api::operation::Operation;
@@ -43,7 +42,7 @@ pub async fn back_up(
         |it: &&LocalVolume| selection.all_namespaces || selection.all && it.claim.namespace == cluster.namespace();
     let mut names = named(cluster, &selection.claims)?;
     names.extend(cluster.objects.volumes.iter().filter(|it| it.is_bound()).filter(is_chosen).map(|it| it.name.clone()));
-    names.sort_stable();
+    names.sort();
     names.dedup();
     if names.is_empty() {
         eprintln!("No claim has a local volume.");

@@ -8,7 +8,6 @@ use apimachinery::validation::is_dns1123_subdomain;
 use client::{Cached as _, ObjectKey};
 use config::volumes::RestoreOptions;
 use jiff::{SignedDuration, Timestamp};
-use sorting::Sort as _;
 use volume_api::catalogue::{BackupEntry, BackupOrigin};
 use volume_api::volume_operation::{OperationAction, OperationSpec, VolumeOperation};
 use volume_plan::disks::{self, DataVerdict};
@@ -104,7 +103,7 @@ fn known_claims(facts: &ClusterFacts, catalogue: &BackupCatalogue, namespace: Op
     let with_volume = facts.volumes.iter().filter(|it| !it.is_ending()).map(|volume| &volume.claim);
     let mut claims: Vec<_> = with_volume.chain(catalogue.repositories.iter().map(|it| &it.claim)).cloned().collect();
     claims.retain(|claim| namespace.map_or_else(|| facts.claim(claim).is_some(), |name| claim.namespace == name));
-    claims.sort_stable();
+    claims.sort();
     claims.dedup();
     claims
 }

@@ -7,7 +7,6 @@ use config::volumes::BackupPlaceOptions;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
-use sorting::Sort as _;
 use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::counter::is_in_future;
 use volume_api::data_report::restore_command;
@@ -116,7 +115,7 @@ impl VersionList {
 
         let mut claims: Vec<_> = facts.backups.entries.iter().map(|entry| entry.repository.claim.clone()).collect();
         claims.extend(facts.all_held().map(|(_, held)| survey::claim_of(&facts, held)).filter(is_wanted));
-        claims.sort_stable();
+        claims.sort();
         claims.dedup();
 
         let mut rows = Vec::new();

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use apimachinery::text::{SettingsError, parse_settings};
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use super::K3sTranslation;
 use super::table::ROWS;
@@ -19,7 +18,7 @@ impl K3sTranslation {
             Err(error) => return self.problems.push(format!("{}: {error}", directory.display())),
         };
         files.retain(|file| file.extension().is_some_and(|ending| ending == "conf"));
-        files.sort_stable();
+        files.sort();
         files.iter().for_each(|file| self.kubelet_file(file));
     }
 

@@ -12,7 +12,6 @@ use anyhow::{Context as _, ensure};
 use families::Family;
 use netlink::{Mac, Netlink};
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 use crate::program::{self, output};
 use crate::record::{self, DevCluster, DevNode};
@@ -157,5 +156,5 @@ fn bridges() -> BTreeSet<String> {
     links
         .filter(|link| link.path().join("bridge").exists())
         .filter_map(|link| link.file_name().into_string().ok())
-        .collect_tree()
+        .collect()
 }

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use component_base::task::spawn;
 use config::dev::{PortMapping, PortProtocol};
 use serde::{Deserialize, Serialize};
-use sorting::{CollectTree as _, Sort as _};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinHandle;
 
@@ -93,7 +92,7 @@ impl PortTable {
         };
         let mut all: Vec<_> =
             self.targets().into_keys().filter(|key| key.0 >= PortPurpose::Chosen).map(forwarded).collect();
-        all.sort_stable_by_key(|it| (it.port, it.protocol));
+        all.sort_by_key(|it| (it.port, it.protocol));
         all
     }
 
@@ -129,7 +128,7 @@ impl PortTable {
     /// Opens and closes ports. Returns those that only root may open.
     pub async fn reconcile(&mut self) -> anyhow::Result<Vec<HostSocket>> {
         let targets = self.targets();
-        let fixed: BTreeSet<_> = HostSocket::fixed(&self.cluster).into_iter().map(HostSocket::port).collect_tree();
+        let fixed: BTreeSet<_> = HostSocket::fixed(&self.cluster).into_iter().map(HostSocket::port).collect();
         for (key @ (_, mapping), open) in std::mem::take(&mut self.open) {
             let is_in_the_way = mapping.host.port() == 0 && fixed.contains(&(open.local, mapping.protocol));
             if targets.contains_key(&key) && !is_in_the_way {

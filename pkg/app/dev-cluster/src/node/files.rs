@@ -11,7 +11,6 @@ use anyhow::Context as _;
 use component_base::{durable, mountinfo};
 use rustix::mount::{MountFlags, mount, mount_bind_recursive};
 use sha2::{Digest as _, Sha256};
-use sorting::CollectTree as _;
 
 use super::network::RESOLVER;
 use crate::driver::root_fs::{self, GENERATED, HOST_TIME_ZONE, NODE_STATE, TIME_ZONE};
@@ -77,7 +76,7 @@ pub(super) fn write_all(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<
     let described = &node.description.files;
     let list = Path::new(NODE_STATE).join("files.json");
     let before: BTreeSet<PathBuf> = record::read_or_default(&list)?;
-    let now: BTreeSet<PathBuf> = described.keys().cloned().collect_tree();
+    let now: BTreeSet<PathBuf> = described.keys().cloned().collect();
     for path in before.difference(&now).filter(|path| !node.description.is_mounted(path)) {
         // It may have gone with its container.
         let _ = fs::remove_file(path);

@@ -14,7 +14,6 @@ use component_base::durable;
 use config::effective::EffectiveSettings;
 use config::invocation::ServiceInvocation;
 use serde_json::Value;
-use sorting::Sort as _;
 
 use super::network;
 use crate::driver::root_fs::{CONFIG_VARIABLE, DATA_DIR, GENERATED, PATH};
@@ -191,7 +190,7 @@ fn files_in(directory: &Path, endings: &[&str]) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> =
         fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|own| endings.iter().any(|ending| own == *ending)));
-    files.sort_stable();
+    files.sort();
     files
 }
 

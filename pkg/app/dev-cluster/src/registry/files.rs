@@ -11,7 +11,6 @@ use component_base::durable;
 use component_base::task::spawn_blocking;
 use futures::StreamExt as _;
 use sha2::{Digest as _, Sha256};
-use sorting::Sort as _;
 use tokio::io::AsyncWriteExt as _;
 
 const BLOB_BYTES_MAX: u64 = 100 << 30;
@@ -142,7 +141,7 @@ impl RegistryFiles {
         let entries = fs::read_dir(self.repository(name)?).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let mut tags: Vec<String> = names.filter(|tag| !durable::is_temporary(tag)).collect();
-        tags.sort_stable();
+        tags.sort();
         Ok(tags)
     }
 }

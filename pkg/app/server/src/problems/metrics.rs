@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::Gauge;
-use sorting::Sort as _;
 use tokio::sync::Notify;
 
 const PAUSE: Duration = Duration::from_secs(25);
@@ -62,7 +61,7 @@ impl ProblemMetric {
     fn set(&self, problems: Vec<Problem>) {
         let labels = |it: Problem| [("area", it.area), ("reason", it.reason), ("subject", it.subject)];
         let mut series: Vec<_> = problems.into_iter().take(SERIES_MAX).map(labels).collect();
-        series.sort_stable();
+        series.sort();
         series.dedup();
         *self.series.lock() = series;
     }

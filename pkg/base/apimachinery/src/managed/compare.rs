@@ -4,7 +4,6 @@ use std::cmp::Ordering;
 use std::sync::LazyLock;
 
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use super::element::PathElement;
 use super::set::{FieldSet, FieldSetNode};
@@ -184,7 +183,7 @@ impl TypedWalker<'_> {
     pub(super) fn sorted<'v>(self, shape: MergeShape<'_>, items: &'v [Value]) -> Vec<Keyed<'v>> {
         let keyed = items.iter().filter_map(|item| Some((self.element(shape, item).ok()?, item)));
         let mut keyed: Vec<_> = keyed.collect();
-        keyed.sort_stable_by(|a, b| a.0.cmp(&b.0));
+        keyed.sort_by(|a, b| a.0.cmp(&b.0));
         keyed
     }
 }

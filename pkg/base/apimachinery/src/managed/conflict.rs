@@ -1,7 +1,5 @@
 //! Conflicts: fields that an applier wants to change but somebody else owns.
 
-use sorting::Sort as _;
-
 use super::element::ElementPath;
 use super::entry::ManagerEntry;
 use super::set::FieldSet;
@@ -39,7 +37,7 @@ impl ApplyConflicts {
 
     /// The 409 error, with a cause for each field.
     pub fn into_error(mut self) -> ApiError {
-        self.0.sort_stable_by(|a, b| a.order.cmp(&b.order));
+        self.0.sort_by(|a, b| a.order.cmp(&b.order));
         let all: Vec<(String, Vec<ElementPath>)> =
             self.0.into_iter().map(|one| (one.manager, one.fields.paths())).collect();
         let causes: Vec<StatusCause> = all

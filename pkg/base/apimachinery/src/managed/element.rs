@@ -5,7 +5,6 @@ use std::fmt;
 
 use compact_str::CompactString;
 use serde_json::Value;
-use sorting::Sort as _;
 
 use super::error::FieldsError;
 
@@ -29,7 +28,7 @@ impl PathElement {
 
     /// A key with these fields, which are sorted first.
     pub fn key(mut fields: Vec<(CompactString, Value)>) -> Self {
-        fields.sort_stable_by(|a, b| a.0.cmp(&b.0));
+        fields.sort_by(|a, b| a.0.cmp(&b.0));
         Self::Key(fields.into_boxed_slice())
     }
 

@@ -1,7 +1,6 @@
 //! `metadata.managedFields`: who set which fields, how and when.
 
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use super::error::EntryError;
 use super::fields_v1::write_text;
@@ -183,7 +182,7 @@ impl FieldManagers {
     }
 
     fn sort(&mut self) {
-        self.0.sort_stable_by(|a, b| {
+        self.0.sort_by(|a, b| {
             a.operation
                 .cmp(&b.operation)
                 .then_with(|| a.seconds().cmp(&b.seconds()))

@@ -1,7 +1,6 @@
 //! FieldsV1: a set of fields as JSON. A member is `{}`, or has a key `.` if there are members below it.
 
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use super::element::PathElement;
 use super::error::FieldsError;
@@ -63,7 +62,7 @@ fn write_value(set: &FieldSet, key: &mut String) -> Value {
         }
         (name, below)
     });
-    Value::Object(entries.collect_tree())
+    Value::Object(entries.collect())
 }
 
 fn write_json(set: &FieldSet, member: bool, out: &mut Vec<u8>, key: &mut String) {

@@ -1,7 +1,6 @@
 //! Merges an applied configuration into a live object, and removes fields from objects.
 
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use super::element::PathElement;
 use super::set::FieldSet;
@@ -177,7 +176,7 @@ struct ListIndex {
 impl ListIndex {
     fn new(order: Vec<(PathElement, usize)>) -> Self {
         let mut sorted: Vec<usize> = (0..order.len()).collect();
-        sorted.sort_stable_by(|a, b| order[*a].0.cmp(&order[*b].0));
+        sorted.sort_by(|a, b| order[*a].0.cmp(&order[*b].0));
         Self { order, sorted }
     }
 

@@ -3,7 +3,6 @@
 
 use serde::ser::{Serialize, SerializeMap as _, SerializeSeq as _, Serializer};
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use super::element::PathElement;
 
@@ -43,7 +42,7 @@ impl Serialize for OrderedFields<'_> {
         let mut entries: Vec<(&String, &Value)> = self.0.iter().collect();
         // Names of fields are already in order.
         if entries.iter().filter(|(key, _)| !key.starts_with(['f', '.'])).count() > 1 {
-            entries.sort_stable_by_cached_key(|(key, _)| PathElement::parse(key).ok().flatten());
+            entries.sort_by_cached_key(|(key, _)| PathElement::parse(key).ok().flatten());
         }
         let mut out = serializer.serialize_map(Some(entries.len()))?;
         for (key, value) in entries {

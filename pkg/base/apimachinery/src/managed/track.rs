@@ -1,7 +1,6 @@
 //! Determines who owns which fields after a create, an update or a patch.
 
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use super::compare::FieldComparison;
 use super::entry::{FieldManagers, ManagerEntry, ManagerOperation};
@@ -134,7 +133,7 @@ fn cap(managers: &mut FieldManagers) {
     }
     let entries = std::mem::take(&mut managers.0);
     let (mut updaters, appliers): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| !entry.is_applier());
-    updaters.sort_stable_by(|a, b| {
+    updaters.sort_by(|a, b| {
         a.seconds().cmp(&b.seconds()).then_with(|| (&a.manager, &a.api_version).cmp(&(&b.manager, &b.api_version)))
     });
     let mut excess = updaters.len() - UPDATERS_MAX;

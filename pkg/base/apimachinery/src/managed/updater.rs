@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use serde_json::Value;
-use sorting::Sort as _;
 
 use super::compare::FieldComparison;
 use super::conflict::ApplyConflicts;
@@ -237,7 +236,7 @@ impl<'a> ManagedFieldsUpdater<'a> {
     /// Restores fields that any manager owns, in the versions of all managers, the current one first.
     fn add_back_owned(self, merged: &Value, pruned: Value, api_version: &str, managers: &FieldManagers) -> Value {
         let mut versions: Vec<&str> = managers.0.iter().map(|entry| entry.api_version.as_str()).collect();
-        versions.sort_stable_by_key(|version| (*version != api_version, *version));
+        versions.sort_by_key(|version| (*version != api_version, *version));
         versions.dedup();
         let mut pruned = pruned;
         for version in versions {

@@ -6,7 +6,6 @@
 use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use super::schema::{MergeField, MergeSchema, TypeId, ValueType};
 use super::strategic_order::{check_order, normalize_order, partition};
@@ -349,5 +348,5 @@ fn clean_map(map: Map<String, Value>) -> Map<String, Value> {
         key == DIRECTIVE || key == RETAIN_KEYS || key.starts_with(DELETE_FROM_LIST) || key.starts_with(SET_ORDER)
     };
     let live = map.into_iter().filter(|(key, value)| !value.is_null() && !directive(key));
-    live.filter_map(|(key, value)| Some((key, clean(value)?))).collect_tree()
+    live.filter_map(|(key, value)| Some((key, clean(value)?))).collect()
 }

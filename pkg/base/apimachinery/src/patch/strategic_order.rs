@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use serde_json::Value;
-use sorting::Sort as _;
 
 use super::strategic::failed;
 use crate::go_format::go_text;
@@ -52,8 +51,8 @@ pub(super) fn normalize_order(
 ) -> Vec<Value> {
     let order = ItemPositions::of(order, merge_key);
     let server_order = ItemPositions::of(server_order, merge_key);
-    patched.sort_stable_by_cached_key(|item| order.get(item).unwrap_or(usize::MAX));
-    server_only.sort_stable_by_cached_key(|item| server_order.get(item).unwrap_or(usize::MAX));
+    patched.sort_by_cached_key(|item| order.get(item).unwrap_or(usize::MAX));
+    server_only.sort_by_cached_key(|item| server_order.get(item).unwrap_or(usize::MAX));
     let mut merged = Vec::with_capacity(patched.len() + server_only.len());
     let mut ours = server_only.into_iter().peekable();
     let mut theirs = patched.into_iter().peekable();

@@ -2,8 +2,6 @@
 
 use std::cmp::Ordering;
 
-use sorting::Sort as _;
-
 use super::{Function, of, operators};
 use crate::failure::{EvalError, Outcome};
 use crate::run::{CostMeter, one, prices};
@@ -212,7 +210,7 @@ fn sort<'a>(meter: &mut CostMeter, args: &[Value<'a>], by: usize) -> Outcome<'a>
         return Err(EvalError::error("list elements must be comparable"));
     }
     let mut pairs: Vec<(Value<'a>, Value<'a>)> = keys.into_iter().zip(items).collect();
-    pairs.sort_stable_by(|(first, _), (second, _)| total_order(first, second));
+    pairs.sort_by(|(first, _), (second, _)| total_order(first, second));
     Ok(Value::list(pairs.into_iter().map(|(_, item)| item).collect()))
 }
 

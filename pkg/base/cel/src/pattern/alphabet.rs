@@ -8,7 +8,6 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 
 use regex_syntax::hir::{Capture, Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Repetition};
-use sorting::CollectTree as _;
 
 /// The first characters with two, three and four bytes.
 const LENGTHS: [char; 3] = ['\u{80}', '\u{800}', '\u{10000}'];
@@ -25,7 +24,7 @@ impl RegexAlphabet {
         collect(pattern, &mut classes);
         let after = |last: char| (last..=char::MAX).nth(1);
         let bounds = classes.iter().flatten().flat_map(|(first, last)| [Some(*first), after(*last)]).flatten();
-        let starts: BTreeSet<char> = bounds.filter(|start| !start.is_ascii()).chain(LENGTHS).collect_tree();
+        let starts: BTreeSet<char> = bounds.filter(|start| !start.is_ascii()).chain(LENGTHS).collect();
         let starts: Vec<char> = starts.into_iter().collect();
 
         // Each class splits the kinds of the runs within it from those outside.

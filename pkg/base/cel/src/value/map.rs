@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Map as JsonMap, Value as Json};
-use sorting::CollectTree as _;
 
 use super::data::{escape, unescape};
 use super::{ObjectFields, Text, Value, ValueReader, equal};
@@ -166,7 +165,7 @@ impl<'a> Map<'a> {
         }
         let known = self.entries(meter)?;
         let mut entries: BTreeMap<_, _> =
-            known.into_iter().filter_map(|(key, v)| Some((MapKey::of(&key)?, v))).collect_tree();
+            known.into_iter().filter_map(|(key, v)| Some((MapKey::of(&key)?, v))).collect();
         let is_new = entries.insert(key, value).is_none();
         *self = Self::made(entries);
         Ok(is_new)

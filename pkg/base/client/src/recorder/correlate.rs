@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use component_base::rate_limit::TokenBucket;
 use jiff::Timestamp;
-use sorting::Sort as _;
 use tokio::time::Instant;
 
 use super::{EventOccurrence, EventType};
@@ -118,7 +117,7 @@ fn bound<K: Eq + Hash, V, T: Copy + Ord>(table: &mut HashMap<K, V>, last: impl F
         return;
     }
     let mut times: Vec<T> = table.values().map(&last).collect();
-    times.sort_stable();
+    times.sort();
     let middle = times[times.len() / 2];
     table.retain(|_, value| last(value) > middle);
 }

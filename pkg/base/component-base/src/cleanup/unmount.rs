@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::mount::{MountPropagationFlags as Propagation, UnmountFlags, mount_bind, mount_change};
 use rustix::thread::UnshareFlags;
-use sorting::Sort as _;
 
 use super::{resolve, table};
 use crate::mountinfo::{Mount, mounts};
@@ -57,7 +56,7 @@ pub fn unmount_below(directory: &Path, how: Unmount) -> io::Result<()> {
 /// The mount points at and below `directory` that are not below another one of them.
 fn topmost(table: &str, directory: &Path) -> Vec<PathBuf> {
     let mut all: Vec<_> = mounts(table).map(|mount| mount.at).filter(|at| at.starts_with(directory)).collect();
-    all.sort_stable_by_key(Clone::clone);
+    all.sort_by_key(Clone::clone);
     all.dedup_by(|later, top| later.starts_with(top));
     all
 }
@@ -84,7 +83,7 @@ fn plan(table: &str, top: &Path, how: Unmount) -> Plan {
     // The copies keep their inner mounts now, and the kernel unmounts no copy that has some.
     let replaces_mount_point = !inner.is_empty();
     inner.retain(|at| how == Unmount::Completely && at != top);
-    inner.sort_stable_by_key(|at| std::cmp::Reverse(at.components().count()));
+    inner.sort_by_key(|at| std::cmp::Reverse(at.components().count()));
     inner.push(top.to_owned());
     Plan { unmounts: inner, replaces_mount_point }
 }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sorting::Sort as _;
 use tokio_util::sync::CancellationToken;
 
 use super::ConnectionActivity;
@@ -40,7 +39,7 @@ impl ConnectionSlots {
         if taken.len() >= self.limit {
             let mut idle: Vec<_> =
                 taken.iter().filter_map(|(number, (activity, _))| Some((activity.quiet_since()?, *number))).collect();
-            idle.sort_stable();
+            idle.sort();
             idle.truncate(self.limit.div_ceil(EVICTED_SHARE));
             idle.iter().filter_map(|(_, number)| taken.remove(number)).for_each(|(_, evicted)| evicted.cancel());
         }

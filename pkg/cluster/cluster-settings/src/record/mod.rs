@@ -15,7 +15,6 @@ mod tests;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 use crate::error::SettingsError;
 use crate::messages::{SettingRow, SettingsChange};
@@ -88,7 +87,7 @@ impl SettingsRecord {
             let adds_up = book.rules.get(key)?.adds_up;
             Some((key.clone(), if adds_up { history.sum(server) } else { history.latest(server)?.value.clone() }?))
         };
-        self.keys.iter().filter_map(value).collect_tree()
+        self.keys.iter().filter_map(value).collect()
     }
 
     pub fn rows(&self, book: &RuleBook) -> Vec<SettingRow> {

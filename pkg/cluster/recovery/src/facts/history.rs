@@ -9,7 +9,6 @@ use jiff::Timestamp;
 use offsite::Bucket;
 use offsite::history::{HistoryBudget, HistoryReader};
 use offsite::lines::LineId;
-use sorting::Sort as _;
 
 use super::objects::{self, StateReader};
 use super::states::{self, LocalSnapshot};
@@ -45,7 +44,7 @@ pub async fn read(
     local.retain(|snapshot| snapshot.header.revision <= end);
     local.truncate(budget.snapshots);
     // A wrong clock must not hide the snapshots after it.
-    local.sort_stable_by_key(|snapshot| Reverse(snapshot.header.revision));
+    local.sort_by_key(|snapshot| Reverse(snapshot.header.revision));
     let history = ChangeHistory::new(scope);
     let mut feed = HistoryFeed { context, namespace: namespace.as_deref(), history, local, last: None };
 

@@ -10,7 +10,6 @@ use offsite::lines::LineId;
 use offsite::search::StateSearch;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use sorting::Sort as _;
 
 use crate::context::RecoveryContext;
 use crate::error::RecoveryError;
@@ -126,7 +125,7 @@ pub struct LocalSnapshot {
 /// The newest first.
 pub fn local_snapshots(context: &RecoveryContext) -> Result<Vec<LocalSnapshot>, RecoveryError> {
     let mut all = if context.snapshots.exists() { directory::list(&context.snapshots)? } else { Vec::new() };
-    all.sort_stable_by_key(|listed| Reverse((listed.header.created, listed.header.revision)));
+    all.sort_by_key(|listed| Reverse((listed.header.created, listed.header.revision)));
     Ok(all.into_iter().map(|it| LocalSnapshot { path: context.snapshots.join(&it.name), header: it.header }).collect())
 }
 

@@ -6,7 +6,6 @@ use apimachinery::meta::ObjectExt as _;
 use export::controller_of;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use sorting::CollectTree as _;
 
 use super::helm;
 use super::needs::NeedGraph;
@@ -95,7 +94,7 @@ impl Application {
             }
         };
 
-        let own = members.iter().filter(is_own).cloned().collect_tree();
+        let own = members.iter().filter(is_own).cloned().collect();
         let mut application = Self { own, ..Self::unknown(name.clone()) };
         for member in members {
             application.objects.set(member.clone(), objects.saved(&member).cloned());

@@ -8,7 +8,6 @@ use client::ObjectKey;
 use export::{built_in_kind, controller_of};
 use import::{ImportedObject, ResourceType, describe};
 use serde_json::Value;
-use sorting::{CollectTree as _, Sort as _};
 use volume_api::volume::{LocalVolume, OPERATION};
 use volume_binding::SELECTED_NODE;
 
@@ -99,7 +98,7 @@ impl WritePlan {
             plan.delete_additions(goal, present);
         }
         plan.note_release(application, live);
-        plan.steps.sort_stable_by_key(|(_, object)| export::apply_order(built_in_kind(&object.body)));
+        plan.steps.sort_by_key(|(_, object)| export::apply_order(built_in_kind(&object.body)));
         Ok(plan)
     }
 
@@ -107,7 +106,7 @@ impl WritePlan {
     fn roll_releases_back(&mut self, goal: &UndoGoal, live: &ObjectSet) -> Result<Vec<ObjectName>, RecoveryError> {
         let saved = &goal.application.objects;
         let records = saved.all().map(|(_, it)| &it.object).filter(|it| goal.sets_back && helm::is_record(it));
-        let releases: BTreeSet<_> = records.filter_map(helm::release_of).collect_tree();
+        let releases: BTreeSet<_> = records.filter_map(helm::release_of).collect();
 
         let mut rolled_back = Vec::new();
         for release in releases {
@@ -250,7 +249,7 @@ fn shared_now(application: &Application, present: Option<&Application>, live: &O
             .is_some_and(|other| other != application.name && Some(other) != release)
             || used.contains(name) && !is_installed
     };
-    application.own.iter().filter(|name| **name != application.name).filter(is_shared).cloned().collect_tree()
+    application.own.iter().filter(|name| **name != application.name).filter(is_shared).cloned().collect()
 }
 
 fn deleting(object: &Value, live: &ObjectSet) -> RecoveryError {

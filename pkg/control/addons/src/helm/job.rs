@@ -8,7 +8,6 @@ use component_helpers::nodes::CONTROL_PLANE;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use sorting::CollectTree as _;
 
 use super::chart::{CHART_LABEL, HASH, HelmChart};
 
@@ -77,7 +76,7 @@ impl HelmRun<'_> {
         let mut content = object("ConfigMap", "chart-content");
         let archive = Some(&self.chart.spec.chart_content).filter(|archive| !archive.is_empty());
         let file = archive.map(|archive| (format!("{}.tgz.base64", self.chart.metadata.name), archive));
-        content["data"] = json!(file.into_iter().collect_tree::<BTreeMap<_, _>>());
+        content["data"] = json!(file.into_iter().collect::<BTreeMap<_, _>>());
         [("serviceaccounts", object("ServiceAccount", "helm")), ("secrets", values), ("configmaps", content)]
     }
 
@@ -89,7 +88,7 @@ impl HelmRun<'_> {
             files.extend([(values_file(layer, 0), values_content.clone()), (values_file(layer, 1), values)]);
         }
         let written = files.into_iter().filter(|(_, text)| !text.is_empty());
-        written.map(|(name, text)| (name, ByteString(text.into_bytes()))).collect_tree()
+        written.map(|(name, text)| (name, ByteString(text.into_bytes()))).collect()
     }
 
     pub fn binding(&self) -> Value {

@@ -23,7 +23,6 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use sorting::Sort as _;
 
 use crate::autoscaling::behavior::{ReplicaRange, ScalingHistory};
 use crate::autoscaling::error::AutoscalerError;
@@ -235,7 +234,7 @@ impl Autoscaler {
             return Ok(pods);
         }
         ambiguous.push(key);
-        ambiguous.sort_stable();
+        ambiguous.sort();
         let names: Vec<String> = ambiguous.iter().map(ToString::to_string).collect();
         let why =
             format!("pods by selector {} are controlled by multiple HPAs: [{}]", target.selector, names.join(" "));

@@ -13,7 +13,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use pki::CsrSubject;
 use serde_json::json;
-use sorting::CollectTree as _;
 
 use crate::skeleton::{
     ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found, is_already_exists,
@@ -93,7 +92,7 @@ fn secret(name: &str, key: &str) -> Secret {
     Secret {
         metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
         type_: Some(TYPE.to_owned()),
-        data: Some([(KEY.to_owned(), ByteString(key.as_bytes().to_vec()))].into_iter().collect_tree()),
+        data: Some([(KEY.to_owned(), ByteString(key.as_bytes().to_vec()))].into_iter().collect()),
         ..Secret::default()
     }
 }

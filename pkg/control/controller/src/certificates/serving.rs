@@ -14,7 +14,6 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pki::{CsrSubject, Sans};
-use sorting::CollectTree as _;
 
 use crate::skeleton::ControllerContext;
 
@@ -65,7 +64,7 @@ fn server_addresses(slice: &Option<Arc<EndpointSlice>>) -> impl Iterator<Item = 
 }
 
 fn names(sans: &Sans) -> BTreeSet<String> {
-    sans.hostnames.iter().cloned().chain(sans.ips.iter().map(ToString::to_string)).collect_tree()
+    sans.hostnames.iter().cloned().chain(sans.ips.iter().map(ToString::to_string)).collect()
 }
 
 fn addresses(node: &Node) -> impl Iterator<Item = &str> {
@@ -83,9 +82,8 @@ pub(super) enum AddressOwnership {
 /// Finds the owner of the names and addresses in `sans`. `taken` are those of API servers.
 pub(super) fn judge(name: &str, sans: &Sans, nodes: &[Arc<Node>], taken: &BTreeSet<String>) -> AddressOwnership {
     let is_own = |node: &&Arc<Node>| node.metadata.name.as_deref() == Some(name);
-    let own: BTreeSet<&str> = nodes.iter().filter(is_own).flat_map(|node| addresses(node)).chain([name]).collect_tree();
-    let others: BTreeSet<&str> =
-        nodes.iter().filter(|node| !is_own(node)).flat_map(|node| addresses(node)).collect_tree();
+    let own: BTreeSet<&str> = nodes.iter().filter(is_own).flat_map(|node| addresses(node)).chain([name]).collect();
+    let others: BTreeSet<&str> = nodes.iter().filter(|node| !is_own(node)).flat_map(|node| addresses(node)).collect();
     let wanted = names(sans);
     // The node's name is the only host name allowed; others could belong to anyone.
     let strange_host = sans.hostnames.iter().any(|host| host != name);

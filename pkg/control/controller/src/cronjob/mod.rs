@@ -13,7 +13,6 @@ use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{PostParams, PropagationPolicy};
-use sorting::Sort as _;
 
 use crate::owner;
 use crate::skeleton::{
@@ -257,7 +256,7 @@ impl CronJobController {
                 .iter()
                 .filter(|job| ended(job) == Some(how) && job.metadata.deletion_timestamp.is_none())
                 .collect();
-            done.sort_stable_by_key(|job| {
+            done.sort_by_key(|job| {
                 let started = job.status.as_ref().and_then(|status| status.start_time.clone());
                 (started.is_none(), started, job.name().to_owned())
             });

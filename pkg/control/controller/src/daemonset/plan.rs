@@ -8,7 +8,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus, RollingUpdateDaemonSet};
 use k8s_openapi::api::core::v1::{Node, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use sorting::Sort as _;
 
 use super::place::should_run;
 use crate::history::HASH_LABEL;
@@ -55,7 +54,7 @@ fn surges(set: &DaemonSet) -> bool {
 /// The excess pods of a node. The oldest one stays. During a surge the oldest of each revision stays, until the new one
 /// is available or the old one no longer serves.
 fn surplus(set: &DaemonSet, mut alive: Vec<Arc<SlimPod>>, hash: &str, now: Timestamp) -> Vec<Arc<SlimPod>> {
-    alive.sort_stable_by_key(|pod| (pod.node_name.is_empty(), pod.created, pod.name.clone()));
+    alive.sort_by_key(|pod| (pod.node_name.is_empty(), pod.created, pod.name.clone()));
     if !surges(set) {
         return alive.into_iter().skip(1).collect();
     }

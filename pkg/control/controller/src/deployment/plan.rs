@@ -1,7 +1,6 @@
 //! Calculates the number of replicas for each ReplicaSet of a Deployment, without I/O.
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
-use sorting::Sort as _;
 
 use super::revision::{DESIRED, MAX, annotation_i32};
 use super::strategy::{fenceposts, is_rolling, max_unavailable, replicas};
@@ -73,7 +72,7 @@ fn changes(sets: &[ReplicaSet], sizes: &[i32]) -> Sizes {
 fn by_age(sets: &[ReplicaSet]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..sets.len()).collect();
     let age = |i: usize| (sets[i].metadata.creation_timestamp.clone(), sets[i].metadata.name.clone());
-    order.sort_stable_by_key(|i| age(*i));
+    order.sort_by_key(|i| age(*i));
     order
 }
 
@@ -108,7 +107,7 @@ fn proportional(deployment: &Deployment, sets: &[ReplicaSet], mut active: Vec<us
     let to_add = allowed - total(active.iter().map(|i| &sets[*i]));
     // The largest first; among equals the newest when growing and the oldest when shrinking.
     let created = |i: usize| sets[i].metadata.creation_timestamp.clone();
-    active.sort_stable_by(|a, b| {
+    active.sort_by(|a, b| {
         let by_size = size(&sets[*b]).cmp(&size(&sets[*a]));
         let by_age = created(*a).cmp(&created(*b));
         by_size.then(if to_add > 0 { by_age.reverse() } else { by_age })

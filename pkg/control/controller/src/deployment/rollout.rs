@@ -5,7 +5,6 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::PostParams;
-use sorting::Sort as _;
 
 use super::{DeploymentSync, plan, revision, status, strategy};
 use crate::owner;
@@ -16,7 +15,7 @@ pub(super) const HASH_LABEL: &str = "pod-template-hash";
 
 /// The ReplicaSet of the deployment's current template, and the others.
 pub(super) fn split(deployment: &Deployment, mut sets: Vec<ReplicaSet>) -> (Option<ReplicaSet>, Vec<ReplicaSet>) {
-    sets.sort_stable_by(|a, b| {
+    sets.sort_by(|a, b| {
         let age = |set: &ReplicaSet| (set.metadata.creation_timestamp.clone(), set.metadata.name.clone());
         age(a).cmp(&age(b))
     });
@@ -290,7 +289,7 @@ impl DeploymentSync<'_> {
         if limit == i32::MAX || alive.len() <= keep {
             return Ok(());
         }
-        alive.sort_stable_by_key(|set| (revision::revision(&set.metadata), set.metadata.creation_timestamp.clone()));
+        alive.sort_by_key(|set| (revision::revision(&set.metadata), set.metadata.creation_timestamp.clone()));
         let api = self.api();
         for set in &alive[..alive.len() - keep] {
             let settled = set

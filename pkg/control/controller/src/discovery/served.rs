@@ -2,7 +2,6 @@
 
 use client::{Client, Informer, Informers, ListWatchSource, Subscription};
 use component_helpers::meta::PartialObjectMetadata;
-use sorting::Sort as _;
 use tokio::time::{Instant, sleep_until};
 
 use super::schedule::DiscoverySchedule;
@@ -23,7 +22,7 @@ pub struct ServedResources {
 impl ServedResources {
     pub async fn new(context: &ControllerContext) -> Result<Self, Error> {
         let mut now = discover(&context.client).await?;
-        now.resources.sort_stable();
+        now.resources.sort();
         complain(&now, &DiscoveryResult::default());
         let informer = |group, plural| informer(&context.informers, &now, group, plural);
         let definitions = informer("apiextensions.k8s.io", "customresourcedefinitions");
@@ -127,5 +126,5 @@ fn keep_doubtful(found: &mut DiscoveryResult, before: &DiscoveryResult) {
     };
     found.resources.retain(|new| !kept.iter().any(|old| replaces(old, new)));
     found.resources.extend(kept);
-    found.resources.sort_stable();
+    found.resources.sort();
 }

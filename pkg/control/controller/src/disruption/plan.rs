@@ -8,7 +8,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use sorting::CollectTree as _;
 
 use crate::pod::SlimPod;
 use crate::scaled::scaled;
@@ -50,7 +49,7 @@ pub(super) fn status(
         .filter_map(|pod| Some((pod.name.to_string(), granted(budget, pod)?)))
         .filter(|(_, at)| !is_overdue(*at, now))
         .map(|(name, at)| (name, Time(at)))
-        .collect_tree();
+        .collect();
     let healthy =
         |pod: &&Arc<SlimPod>| pod.is_ready() && !pod.is_deleting() && !granted.contains_key(pod.name.as_str());
     let healthy = count(pods.iter().filter(healthy).filter(|pod| !may_be_dead(pod)).count());

@@ -11,7 +11,6 @@ use device_allocation::{DeviceId, PoolId, Slice};
 use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{DeviceTaintRule, ResourceClaim};
 use parking_lot::Mutex;
-use sorting::CollectTree as _;
 
 use super::rule_status::{self, PendingEvictions};
 use super::taints::{DeviceEviction, device, ending_taints, ends_pods, find_eviction, results};
@@ -104,7 +103,7 @@ impl DeviceEvictionController {
         if old == new && !is_new_generation {
             return;
         }
-        let pools: BTreeSet<&PoolId> = change.old.iter().chain(&change.new).map(|slice| &slice.pool).collect_tree();
+        let pools: BTreeSet<&PoolId> = change.old.iter().chain(&change.new).map(|slice| &slice.pool).collect();
         let is_affected = |claim: &&Arc<ResourceClaim>| {
             results(claim).iter().any(|one| pools.iter().any(|pool| pool.driver == one.driver && pool.pool == one.pool))
         };
@@ -197,7 +196,7 @@ impl DeviceEvictionController {
         let claims = self.claims.list();
         PendingEvictions {
             pods: ended.len(),
-            namespaces: ended.iter().map(|pod| &pod.namespace).collect_tree::<BTreeSet<_>>().len(),
+            namespaces: ended.iter().map(|pod| &pod.namespace).collect::<BTreeSet<_>>().len(),
             published: published.filter(|device| is_selected(&device.id)).count(),
             allocated: claims.iter().flat_map(|claim| results(claim)).filter(|one| is_selected(&device(one))).count(),
         }

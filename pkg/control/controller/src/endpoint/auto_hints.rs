@@ -8,7 +8,6 @@ use std::sync::Arc;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForZone};
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::node::is_ready;
 
@@ -63,7 +62,7 @@ pub(super) fn assign<'a>(
     let is_ready = |endpoint: &&mut Endpoint| endpoint.conditions.as_ref().and_then(|c| c.ready) == Some(true);
     let mut ready: Vec<&mut Endpoint> = endpoints.filter(is_ready).collect();
     // The result must not depend on the order of the pods.
-    ready.sort_stable_by(|a, b| a.addresses.cmp(&b.addresses));
+    ready.sort_by(|a, b| a.addresses.cmp(&b.addresses));
     let mut chosen: Vec<String> =
         ready.iter().map(|e| e.zone.clone().ok_or(NoHintsReason::EndpointZone)).collect::<Result<_, _>>()?;
     let least = least_shares(zones, chosen.len()).ok_or(NoHintsReason::TooFew(chosen.len(), zones.len()))?;
@@ -88,7 +87,7 @@ pub(super) fn assign<'a>(
 fn least_shares(zones: &Zones, endpoints: usize) -> Option<BTreeMap<&str, usize>> {
     let total: u128 = zones.values().map(|cpu| u128::from(cpu.unsigned_abs())).sum();
     let least = |cpu: i64| (u128::from(cpu.unsigned_abs()) * endpoints as u128 * 5).div_ceil(total * 6).max(1) as usize;
-    let shares: BTreeMap<&str, usize> = zones.iter().map(|(zone, cpu)| (zone.as_str(), least(*cpu))).collect_tree();
+    let shares: BTreeMap<&str, usize> = zones.iter().map(|(zone, cpu)| (zone.as_str(), least(*cpu))).collect();
     (shares.values().sum::<usize>() <= endpoints).then_some(shares)
 }
 

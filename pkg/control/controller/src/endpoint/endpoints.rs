@@ -9,7 +9,6 @@ use families::Family;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, ObjectReference, Service};
 use kube::api::{ObjectMeta, PostParams};
 use parking_lot::Mutex;
-use sorting::CollectTree as _;
 
 use super::{HEADLESS, ResolvedPort, enqueue_services, is_headless, publishes_not_ready, selector};
 use crate::pod::SlimPod;
@@ -166,7 +165,7 @@ fn subsets(service: &Service, pods: &[Arc<SlimPod>]) -> (Vec<EndpointSubset>, bo
     let mut groups: Vec<(Vec<ResolvedPort>, Addresses)> = Vec::new();
     for (port, addresses) in by_port {
         let keys = |a: &Addresses| {
-            (a.0.keys().cloned().collect_tree::<BTreeSet<_>>(), a.1.keys().cloned().collect_tree::<BTreeSet<_>>())
+            (a.0.keys().cloned().collect::<BTreeSet<_>>(), a.1.keys().cloned().collect::<BTreeSet<_>>())
         };
         match groups.iter_mut().find(|(_, other)| keys(other) == keys(&addresses)) {
             Some((ports, _)) => ports.extend(port),

@@ -9,7 +9,6 @@ use client::{Cached as _, Index, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use sorting::Sort as _;
 
 use super::slice_plan::{self, DesiredEndpoints};
 use super::slices::{by_service, is_managed_by, on_slice};
@@ -115,7 +114,7 @@ fn ports(subset: &EndpointSubset) -> Vec<ResolvedPort> {
         app_protocol: port.app_protocol.clone(),
     });
     let mut ports: Vec<ResolvedPort> = ports.collect();
-    ports.sort_stable();
+    ports.sort();
     ports
 }
 

@@ -15,7 +15,6 @@ use client::{ObjectChange, ObjectKey, Store, WorkQueue};
 use families::Family;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use sorting::Sort as _;
 
 use crate::pod::SlimPod;
 
@@ -70,7 +69,7 @@ fn ports(service: &Service, pod: &SlimPod) -> Vec<ResolvedPort> {
     let spec = service.spec.as_ref();
     let ports = spec.and_then(|spec| spec.ports.as_ref()).into_iter().flatten();
     let mut ports: Vec<ResolvedPort> = ports.filter_map(|port| resolve(port, pod)).collect();
-    ports.sort_stable();
+    ports.sort();
     ports
 }
 

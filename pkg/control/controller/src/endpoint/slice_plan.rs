@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, HashMap};
 use families::Family;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
-use sorting::Sort as _;
 
 use super::ResolvedPort;
 
@@ -56,7 +55,7 @@ fn ports_of(slice: &EndpointSlice) -> Vec<ResolvedPort> {
         app_protocol: port.app_protocol.clone(),
     };
     let mut ports: Vec<ResolvedPort> = slice.ports.iter().flatten().map(port).collect();
-    ports.sort_stable();
+    ports.sort();
     ports
 }
 
@@ -113,9 +112,9 @@ fn plan_group(
     }
     // Sorted, so that equal input leads to equal slices.
     let mut missing: Vec<&Endpoint> = missing.into_values().collect();
-    missing.sort_stable_by_key(|endpoint| identity(endpoint));
+    missing.sort_by_key(|endpoint| identity(endpoint));
     // Slices that have to be written anyway are filled first, then the fullest.
-    kept.sort_stable_by_key(|(old, next)| {
+    kept.sort_by_key(|(old, next)| {
         let len = next.endpoints.as_ref().map_or(0, Vec::len);
         (old.endpoints.as_ref().map_or(0, Vec::len) == len, std::cmp::Reverse(len))
     });

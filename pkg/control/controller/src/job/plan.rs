@@ -12,7 +12,6 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use sorting::{CollectTree as _, Sort as _};
 
 use super::index::CompletionIndexes;
 use super::policy::PodFailureAction;
@@ -233,7 +232,7 @@ fn superfluous_refusals(view: &JobView<'_>) -> Vec<Arc<SlimPod>> {
     let is_done = |pod: &&Arc<SlimPod>| pod.is_refused && !is_tracked(pod) && !pod.is_deleting();
     let ignored = view.pods.iter().filter(is_done).filter(|pod| view.action(pod) == PodFailureAction::Ignore);
     let mut pods: Vec<_> = ignored.cloned().collect();
-    pods.sort_stable_by_key(|pod| (pod.created, pod.name.clone()));
+    pods.sort_by_key(|pod| (pod.created, pod.name.clone()));
     pods.pop();
     pods
 }
@@ -241,7 +240,7 @@ fn superfluous_refusals(view: &JobView<'_>) -> Vec<Arc<SlimPod>> {
 /// The pods without an index of their own, and then those with the least progress beyond the `wanted` number.
 fn surplus(view: &JobView<'_>, wanted: usize) -> Vec<Arc<SlimPod>> {
     let mut pods = view.active.clone();
-    pods.sort_stable_by_key(|pod| {
+    pods.sort_by_key(|pod| {
         let ready_since = if pod.is_ready() { pod.ready_changed } else { None };
         (std::cmp::Reverse(pod.progress()), ready_since, pod.most_restarts(), pod.created, index_of(pod))
     });
@@ -256,7 +255,7 @@ fn surplus(view: &JobView<'_>, wanted: usize) -> Vec<Arc<SlimPod>> {
 
 /// Indexes to start now. The backoff of a failed index delays only that index.
 fn pending_indexes(view: &JobView<'_>, counted: &CountedPods, number: usize, plan: &mut JobPlan) -> Vec<NewPod> {
-    let mut held: BTreeSet<i32> = view.active.iter().filter_map(|pod| index_of(pod)).collect_tree();
+    let mut held: BTreeSet<i32> = view.active.iter().filter_map(|pod| index_of(pod)).collect();
     if view.only_replaces_failed() {
         let terminating = view.pods.iter().filter(|pod| pod.is_deleting() && !pod.is_finished());
         held.extend(terminating.filter_map(|pod| index_of(pod)));

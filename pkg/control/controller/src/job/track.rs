@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{JobSpec, UncountedTerminatedPods};
-use sorting::Sort as _;
 
 use super::index::CompletionIndexes;
 use super::policy::{self, PodFailureAction};
@@ -119,7 +118,7 @@ pub(super) fn track(view: &JobView<'_>, plan: &mut JobPlan) -> CountedPods {
         .copied()
         .filter(|pod| !succeeded.contains(&pod.uid.to_string()) && !failed.contains(&pod.uid.to_string()))
         .collect();
-    fresh.sort_stable_by_key(|pod| (finished_at(pod), pod.uid.clone()));
+    fresh.sort_by_key(|pod| (finished_at(pod), pod.uid.clone()));
     note_indexes(view, &fresh, ending, &mut counted);
     if view.per_index() && !ending {
         counted.replaced = replaced(view, &fresh, &counted);

@@ -8,7 +8,6 @@ use component_helpers::meta::DetailedMeta;
 use component_helpers::nodes::CONTROL_PLANE;
 use failover::node_faults;
 use k8s_openapi::api::core::v1::Node;
-use sorting::CollectTree as _;
 
 use crate::node;
 
@@ -85,7 +84,7 @@ impl LoadBalancerHost {
             internal: addresses("InternalIP"),
             gateway_ports: Vec::new(),
             kubelet: kubelet.and_then(|endpoint| Some(HostPort::new(endpoint.port.try_into().ok()?, "TCP"))),
-            labels: labels.map(|(key, value)| (key.clone(), value.clone())).collect_tree(),
+            labels: labels.map(|(key, value)| (key.clone(), value.clone())).collect(),
         }
     }
 

@@ -25,7 +25,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
-use sorting::CollectTree as _;
 use tokio::time::Instant;
 
 use self::gateway::GatewayAddresses;
@@ -151,7 +150,7 @@ impl LoadBalancerController {
         let slices = self.slices.get(&service.metadata.key().to_string());
         let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
         let ready = endpoints.filter(|e| e.conditions.as_ref().and_then(|c| c.ready) != Some(false));
-        ready.filter_map(|endpoint| endpoint.node_name.clone()).collect_tree()
+        ready.filter_map(|endpoint| endpoint.node_name.clone()).collect()
     }
 
     /// Records an Event for each obstacle and ignored setting that is new or due again.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use component_helpers::gateways::Gateway;
 use families::HasFamily as _;
-use sorting::{CollectTree as _, Sort as _};
 
 use super::LoadBalancerSettings;
 use super::gateway::{self, GatewayAddresses};
@@ -63,7 +62,7 @@ pub fn plan(
     let foreign = services.iter().filter(|service| service.is_foreign()).map(|service| service.claim());
     let mut pool = AddressPool::new(&settings.pool, hosts, foreign);
     services.retain(|service| service.matters() && !service.is_foreign());
-    services.sort_stable_by(|a, b| a.status.age(&a.metadata).cmp(&b.status.age(&b.metadata)));
+    services.sort_by(|a, b| a.status.age(&a.metadata).cmp(&b.status.age(&b.metadata)));
     services.iter().filter(|service| is_pooled(service, settings)).for_each(|service| pool.keep(&service.claim()));
     let servers = hosts.iter().filter(|host| host.is_server).flat_map(LoadBalancerHost::public).copied().collect();
     gateways.iter().for_each(|gateway| pool.keep(&gateway::claim(gateway, &servers)));
@@ -93,7 +92,7 @@ pub fn plan(
     if let Some(youngest) = ingress {
         ingress_obstacle = ports.take_for_ingress(youngest, hosts);
     }
-    gateways.sort_stable_by(|a, b| a.metadata.creation_order().cmp(&b.metadata.creation_order()));
+    gateways.sort_by(|a, b| a.metadata.creation_order().cmp(&b.metadata.creation_order()));
     let reaches = gateways.into_iter().map(|gateway| gateway::assign(gateway, &mut pool, &servers)).collect();
     LoadBalancerPlan { assignments, reaches, ingress_obstacle }
 }
@@ -195,7 +194,7 @@ fn addresses(
     let all = |of: fn(&LoadBalancerHost) -> &Vec<IpAddr>| {
         let addresses =
             hosts.iter().filter(is_able).filter(|host| !(has_sound && host.is_faulty)).flat_map(|host| of(host));
-        addresses.filter(|address| service.has_family(address.family())).copied().collect_tree::<BTreeSet<_>>()
+        addresses.filter(|address| service.has_family(address.family())).copied().collect::<BTreeSet<_>>()
     };
     let external = all(|host| &host.external);
     let chosen = if external.is_empty() { all(|host| &host.internal) } else { external };

@@ -5,7 +5,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 use families::{Family, HasFamily as _};
-use sorting::Sort as _;
 
 use super::host::{HostPort, LoadBalancerHost};
 
@@ -105,7 +104,7 @@ impl<'a> AddressPool<'a> {
             false => found.iter().find_map(|one| one.as_ref().err().cloned()),
         };
         let mut addresses: Vec<IpAddr> = found.into_iter().flatten().collect();
-        addresses.sort_stable();
+        addresses.sort();
         addresses.dedup();
         addresses.iter().for_each(|address| self.give(claim, *address));
         (addresses, obstacle)

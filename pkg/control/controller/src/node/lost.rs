@@ -13,7 +13,6 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
 use parking_lot::Mutex;
-use sorting::CollectTree as _;
 use tokio::time::Instant;
 
 use super::plan::{self, TolerationTime, ZoneEvictionPace};
@@ -122,7 +121,7 @@ impl LostNodeController {
     async fn sync(&self) -> SyncResult {
         let nodes = self.nodes.list();
         let lost: BTreeSet<String> =
-            nodes.iter().filter(|node| is_lost(node)).filter_map(|node| node.metadata.name.clone()).collect_tree();
+            nodes.iter().filter(|node| is_lost(node)).filter_map(|node| node.metadata.name.clone()).collect();
         let waiting = match lost.is_empty() {
             true => Vec::new(),
             false => self.forecast.waiting_pods(self.context.client.clone(), lost).await?,

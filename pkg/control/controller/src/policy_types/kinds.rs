@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use apimachinery::GroupVersionKind;
 use k8s_openapi::api::admissionregistration::v1::NamedRuleWithOperations;
-use sorting::Sort as _;
 
 use crate::discovery::KnownKind;
 
@@ -35,7 +34,7 @@ pub fn exact(rules: &[NamedRuleWithOperations]) -> Vec<ExactResourceRule<'_>> {
 fn sorted(names: Option<&[String]>, is_meant: impl Fn(&str) -> bool) -> Vec<&str> {
     let names = names.unwrap_or_default().iter().map(String::as_str);
     let mut names: Vec<&str> = names.filter(|name| is_meant(name)).collect();
-    names.sort_stable();
+    names.sort();
     names
 }
 

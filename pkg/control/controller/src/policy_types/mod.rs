@@ -19,7 +19,6 @@ use k8s_openapi::api::admissionregistration::v1::{
 use kube::api::{Patch, PatchParams};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sorting::Sort as _;
 use structural::published::PublishedSchema;
 
 use self::check::{TypedKind, warnings};
@@ -131,7 +130,7 @@ async fn schemas(
     let mut own = None;
     let mut wanted: Vec<(GroupVersionKind, bool)> = objects.into_iter().map(|kind| (kind, false)).collect();
     wanted.extend(params.map(|kind| (kind, true)));
-    wanted.sort_stable_by(|(a, _), (b, _)| a.cmp(b));
+    wanted.sort_by(|(a, _), (b, _)| a.cmp(b));
     for same in wanted.chunk_by(|(a, _), (b, _)| (&a.group, &a.version) == (&b.group, &b.version)) {
         let Some((first, _)) = same.first() else { continue };
         let Some(document) = document(client, first).await? else { continue };

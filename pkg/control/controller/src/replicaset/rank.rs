@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use jiff::Timestamp;
-use sorting::Sort as _;
 
 use super::spare::plan::StrandedPods;
 use crate::pod::SlimPod;
@@ -23,7 +22,7 @@ pub(super) fn to_delete(
     now: Timestamp,
 ) -> Vec<Arc<SlimPod>> {
     if count < pods.len() {
-        pods.sort_stable_by(|a, b| stranded.has(b).cmp(&stranded.has(a)).then_with(|| compare(a, b, related, now)));
+        pods.sort_by(|a, b| stranded.has(b).cmp(&stranded.has(a)).then_with(|| compare(a, b, related, now)));
         pods.truncate(count);
     }
     pods

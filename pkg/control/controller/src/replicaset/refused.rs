@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use failover::spare::SPARE_FOR;
-use sorting::Sort as _;
 
 use crate::pod::SlimPod;
 
@@ -33,7 +32,7 @@ impl RefusedPodPlan {
     ) -> Self {
         let mut plan = Self { missing, uncovered: uncovered.to_vec(), ..Self::default() };
         let mut places = missing;
-        refused.sort_stable_by_key(|pod| Reverse(pod.created));
+        refused.sort_by_key(|pod| Reverse(pod.created));
 
         for pod in refused {
             let original = pod.annotation(SPARE_FOR).map(|name| plan.uncovered.iter().position(|it| it.name == name));

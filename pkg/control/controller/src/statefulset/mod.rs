@@ -14,7 +14,6 @@ use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
-use sorting::CollectTree as _;
 use tokio::time::Instant;
 use volume_binding::Claim;
 
@@ -267,12 +266,11 @@ impl StatefulSetController {
     /// Updates the owners of the set's claims according to its policy.
     async fn repair_claims(&self, set: &StatefulSet, pods: &[Arc<SlimPod>]) -> Result<(), Error> {
         let seats: BTreeMap<i32, &SlimPod> =
-            pods.iter().filter_map(|pod| Some((plan::ordinal(set, pod)?, &**pod))).collect_tree();
+            pods.iter().filter_map(|pod| Some((plan::ordinal(set, pod)?, &**pod))).collect();
         let of_pods = seats.keys().flat_map(|ordinal| claims::names(set, *ordinal));
         let of_pods = of_pods.filter_map(|name| self.claims.get(set.namespace(), &name));
         let owned = self.claims_by_owner.get(set.metadata.uid.as_deref().unwrap_or(""));
-        let all: BTreeMap<String, _> =
-            of_pods.chain(owned).map(|claim| (claim.name().to_owned(), claim)).collect_tree();
+        let all: BTreeMap<String, _> = of_pods.chain(owned).map(|claim| (claim.name().to_owned(), claim)).collect();
         let api: Api<PersistentVolumeClaim> = Api::namespaced(self.context.client.clone(), set.namespace());
         let mut outcome = Ok(());
         for (name, claim) in all {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
-use sorting::CollectTree as _;
 
 use crate::history::HASH_LABEL;
 use crate::pod::SlimPod;
@@ -94,7 +93,7 @@ impl<'a> StatefulSetView<'a> {
     fn new(set: &'a StatefulSet, pods: &[Arc<SlimPod>], revisions: &'a StatefulSetRevisions, now: Timestamp) -> Self {
         let range = start(set)..end(set);
         let first = range.clone().take(pods.len() + MISSING_MAX);
-        let mut wanted: BTreeMap<i32, Option<Arc<SlimPod>>> = first.map(|i| (i, None)).collect_tree();
+        let mut wanted: BTreeMap<i32, Option<Arc<SlimPod>>> = first.map(|i| (i, None)).collect();
         let mut condemned = BTreeMap::new();
         for pod in pods {
             let Some(ordinal) = ordinal(set, pod) else { continue };

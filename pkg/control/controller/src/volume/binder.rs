@@ -15,7 +15,6 @@ use client::{Index, ObjectChange, ObjectKey, ObjectReference, Store, WatchScope,
 use compact_str::CompactString;
 use k8s_openapi::api::storage::v1::StorageClass;
 use parking_lot::Mutex;
-use sorting::Sort as _;
 use tokio::time::Instant;
 use volume_binding::{Claim, Volume, VolumePhase};
 
@@ -157,7 +156,7 @@ impl VolumeBinder {
     pub fn users(&self, claim: &ObjectKey) -> Vec<Arc<SlimPod>> {
         let mut pods = self.users.get(&claim.to_string());
         pods.retain(|pod| !pod.is_finished());
-        pods.sort_stable_by(|a, b| a.name.cmp(&b.name));
+        pods.sort_by(|a, b| a.name.cmp(&b.name));
         pods
     }
 

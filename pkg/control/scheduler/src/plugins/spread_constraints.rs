@@ -5,7 +5,6 @@
 use apimachinery::labels::LabelSelector;
 use component_helpers::scheduling::tolerates;
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
-use sorting::CollectTree as _;
 
 use super::node::RequiredAffinity;
 use super::replicas;
@@ -31,7 +30,7 @@ pub struct CompiledSpreadConstraint {
 impl CompiledSpreadConstraint {
     fn compile(constraint: &TopologySpreadConstraint, labels: &Labels) -> Self {
         let keys = constraint.match_label_keys.iter().flatten();
-        let own: Labels = keys.filter_map(|key| Some((key.clone(), labels.get(key)?.clone()))).collect_tree();
+        let own: Labels = keys.filter_map(|key| Some((key.clone(), labels.get(key)?.clone()))).collect();
         let honors = |policy: &Option<String>, default: &str| policy.as_deref().unwrap_or(default) == "Honor";
         Self {
             key: constraint.topology_key.clone(),

@@ -8,7 +8,6 @@ use component_helpers::nodes::Node;
 use gateway_proxy::backend::Endpoints;
 use gateway_proxy::types::Service;
 use gateway_proxy::{HTTP_PORT, ranges};
-use sorting::Sort as _;
 
 use super::Destinations;
 use crate::host_ports::HostPortTarget;
@@ -59,7 +58,7 @@ impl Destinations {
         // An Event should name the same Service each time.
         let mut keys = HashSet::new();
         targets.services.retain(|service| keys.insert(Arc::as_ptr(service)));
-        targets.services.sort_stable_by_key(|service| service.metadata.key());
+        targets.services.sort_by_key(|service| service.metadata.key());
         targets
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use component_helpers::gateways::GatewayAddress;
-use sorting::CollectTree as _;
 
 use super::references::ConditionFault;
 use super::types::Gateway;
@@ -61,11 +60,11 @@ impl GatewayAddresses {
     /// Returns the own addresses of a Gateway, with `None` for those of the nodes.
     pub fn places(&self, gateway: &Gateway) -> BTreeSet<Option<IpAddr>> {
         if !self.has_pool {
-            return [None].into_iter().collect_tree();
+            return [None].into_iter().collect();
         }
         let given = gateway.status.addresses.iter().map(|address| &address.value);
         let place = |value: &String| if is_in(value, &self.nodes) { Some(None) } else { value.parse().ok().map(Some) };
-        given.filter_map(place).collect_tree()
+        given.filter_map(place).collect()
     }
 
     /// The addresses in the status of a Gateway: those that it asks for, or else the live ones.

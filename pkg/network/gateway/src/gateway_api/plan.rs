@@ -13,7 +13,6 @@ use gateway_proxy::routes::{ListenerTable, PortRoutes};
 use gateway_proxy::rule::{self, Rule};
 use gateway_proxy::site::ListenerAddress;
 use gateway_proxy::table::PathMatch;
-use sorting::Sort as _;
 
 use super::addresses::GatewayAddresses;
 use super::attach::{FindLabels, OwnGateway, OwnGateways, PARENTS_MAX, RouteAttachments, RouteParent};
@@ -74,7 +73,7 @@ impl<'a> GatewayPlan<'a> {
             gateways.insert(key, OwnGateway { gateway, places, fault, listeners });
         }
         let mut sorted: Vec<_> = snapshot.routes.iter().collect();
-        sorted.sort_stable_by_key(|(kind, route)| (route.metadata.creation_order(), *kind));
+        sorted.sort_by_key(|(kind, route)| (route.metadata.creation_order(), *kind));
         let mut routes = Vec::new();
         let mut attachments = RouteAttachments::default();
         for (index, (kind, route)) in sorted.into_iter().enumerate() {
@@ -106,7 +105,7 @@ impl<'a> GatewayPlan<'a> {
     /// The listeners of the oldest Gateway come first: their certificates count for hosts that others have, too.
     fn served_listeners(&self) -> impl Iterator<Item = (ListenerAddress, &Gateway, &ListenerState<'a>)> {
         let mut accepted: Vec<_> = self.gateways.values().filter(|own| own.fault.is_none()).collect();
-        accepted.sort_stable_by_key(|own| own.gateway.metadata.creation_order());
+        accepted.sort_by_key(|own| own.gateway.metadata.creation_order());
         let listeners = accepted.into_iter().flat_map(|own| own.listeners.iter().map(move |listener| (own, listener)));
         let ready = listeners.filter(|(_, listener)| listener.is_ready());
         ready.flat_map(|(own, listener)| own.sites(listener).map(move |site| (site, own.gateway, listener)))
@@ -230,7 +229,7 @@ fn own_gateways(snapshot: &GatewayApiSnapshot) -> Vec<&Gateway> {
     let gateways = snapshot.gateways.iter().map(|gateway| &**gateway);
     let mut own: Vec<_> =
         gateways.filter(|gateway| accepted.contains(gateway.spec.gateway_class_name.as_str())).collect();
-    own.sort_stable_by_key(|gateway| gateway.metadata.creation_order());
+    own.sort_by_key(|gateway| gateway.metadata.creation_order());
     own
 }
 

@@ -7,7 +7,6 @@ use client::Client;
 use http::Request;
 use http::header::CONTENT_TYPE;
 use serde_json::Value;
-use sorting::Sort as _;
 use tokio::sync::watch;
 
 use super::Patches;
@@ -43,7 +42,7 @@ pub async fn run(client: Client, mut patches: watch::Receiver<Patches>) -> Resul
 /// A round goes on behind the `last` path of the one before. Otherwise an object that keeps changing would always be first.
 fn in_turn<'a>(patches: &'a [StatusPatch], last: &str) -> Vec<&'a StatusPatch> {
     let mut patches = Vec::from_iter(patches);
-    patches.sort_stable_by_key(|&patch| (patch.path.as_str() <= last, patch.path.as_str()));
+    patches.sort_by_key(|&patch| (patch.path.as_str() <= last, patch.path.as_str()));
     patches
 }
 

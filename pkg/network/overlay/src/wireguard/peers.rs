@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::Backend;
 use crate::peer::Node;
@@ -41,7 +40,7 @@ impl WireGuardPeer {
 /// The peers of `own`, and the problems of Nodes that cannot be peers. Of two with one key or one range, the older counts.
 pub fn peers_of(nodes: &[Arc<Node>], own: &Node) -> (Vec<WireGuardPeer>, Vec<String>) {
     let mut others = Vec::from_iter(nodes.iter().map(AsRef::as_ref).filter(|it| it.metadata.name != own.metadata.name));
-    others.sort_stable_by(|a, b| a.creation_order().cmp(&b.creation_order()));
+    others.sort_by(|a, b| a.creation_order().cmp(&b.creation_order()));
     let own_identity = own.state().and_then(|state| state.wireguard);
     let mut keys = Vec::from_iter(own_identity.map(|identity| (identity.key, &own.metadata.name)));
     let mut taken = Vec::from_iter(own.ranges());
@@ -64,7 +63,7 @@ pub fn peers_of(nodes: &[Arc<Node>], own: &Node) -> (Vec<WireGuardPeer>, Vec<Str
         } else {
             keys.push((identity.key, name));
             taken.extend(node.ranges());
-            peers.push(WireGuardPeer { name: name.clone(), identity, ranges: node.ranges().collect_tree() });
+            peers.push(WireGuardPeer { name: name.clone(), identity, ranges: node.ranges().collect() });
         }
     }
     (peers, problems)

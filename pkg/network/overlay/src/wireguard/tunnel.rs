@@ -8,7 +8,6 @@ use std::time::Instant;
 use component_base::task::spawn_blocking;
 use ipnet::IpNet;
 use netlink::{Link, Netlink};
-use sorting::CollectTree as _;
 
 use super::device::{DeviceChange, DeviceState};
 use super::peers::WireGuardPeer;
@@ -40,11 +39,11 @@ pub struct OpenTunnel {
 impl WireGuardTunnel {
     pub fn new(learned: &BTreeMap<PublicKey, SocketAddr>) -> Self {
         let searches = learned.iter().map(|(key, endpoint)| (*key, EndpointSearch::starting_at(*endpoint)));
-        Self { keys: None, searches: searches.collect_tree() }
+        Self { keys: None, searches: searches.collect() }
     }
 
     pub fn learned(&self) -> BTreeMap<PublicKey, SocketAddr> {
-        self.searches.iter().filter_map(|(key, search)| Some((*key, search.learned?))).collect_tree()
+        self.searches.iter().filter_map(|(key, search)| Some((*key, search.learned?))).collect()
     }
 
     pub fn next_turn(&self) -> Option<Instant> {

@@ -21,7 +21,6 @@ use kubelet_base::checkpoint::{PATIENCE_WITH_KEPT, PodObjectCheckpoint};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::turns::{KeyedMutex, Turn};
 use parking_lot::Mutex;
-use sorting::Sort as _;
 
 use self::drivers::{DraDrivers, UnknownDriver};
 use self::state::{ClaimEntry, ClaimState, PreparedDevice};
@@ -208,7 +207,7 @@ impl ClaimManager {
             let rank = |health: Option<&str>| {
                 ["Unhealthy", "Unknown"].iter().position(|bad| Some(*bad) == health).unwrap_or(2)
             };
-            resources.sort_stable_by_key(|one| (one.resource_id.clone(), rank(one.health.as_deref())));
+            resources.sort_by_key(|one| (one.resource_id.clone(), rank(one.health.as_deref())));
             resources.dedup_by(|later, first| later.resource_id == first.resource_id);
             (!resources.is_empty()).then_some(ResourceStatus { name: wanted.title, resources: Some(resources) })
         };

@@ -9,7 +9,6 @@ use component_base::durable;
 use dra::v1;
 use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim};
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 use super::ClaimError;
 
@@ -84,7 +83,7 @@ impl ClaimEntry {
             name: claim.metadata.name.clone().unwrap_or_default(),
             uid: claim.metadata.uid.clone().unwrap_or_default(),
             pods: BTreeSet::new(),
-            drivers: results.into_iter().map(share).collect_tree(),
+            drivers: results.into_iter().map(share).collect(),
             is_prepared: false,
         })
     }
@@ -204,7 +203,7 @@ impl ClaimState {
     }
 
     pub fn keys_of(&self, pod: &str) -> BTreeSet<String> {
-        self.claims.iter().filter(|(_, claim)| claim.pods.contains(pod)).map(|(key, _)| key.clone()).collect_tree()
+        self.claims.iter().filter(|(_, claim)| claim.pods.contains(pod)).map(|(key, _)| key.clone()).collect()
     }
 
     /// The claims to release when the pod is gone: those that no other pod uses.
@@ -226,12 +225,12 @@ impl ClaimState {
     }
 
     pub fn users(&self) -> BTreeSet<String> {
-        self.claims.values().flat_map(|claim| claim.pods.iter().cloned()).collect_tree()
+        self.claims.values().flat_map(|claim| claim.pods.iter().cloned()).collect()
     }
 
     pub fn users_of(&self, driver: &str) -> BTreeSet<String> {
         let claims = self.claims.values().filter(|claim| claim.drivers.contains_key(driver));
-        claims.flat_map(|claim| claim.pods.iter().cloned()).collect_tree()
+        claims.flat_map(|claim| claim.pods.iter().cloned()).collect()
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use cri::v1;
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 /// What a container gets with its devices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,10 +138,8 @@ impl DeviceState {
     ) -> Result<Vec<String>, DeviceShortage> {
         let users = self.given.iter().flat_map(|(pod, containers)| containers.iter().map(move |own| (pod, own)));
         let others = users.filter(|(pod, (container, _))| **pod != place.0 || !finished.contains(*container));
-        let taken: BTreeSet<&String> = others
-            .filter_map(|(_, (_, resources))| resources.get(resource))
-            .flat_map(|given| &given.ids)
-            .collect_tree();
+        let taken: BTreeSet<&String> =
+            others.filter_map(|(_, (_, resources))| resources.get(resource)).flat_map(|given| &given.ids).collect();
         let all = self.resources.get(resource).into_iter().flatten();
         let free: Vec<String> =
             all.filter(|(id, healthy)| **healthy && !taken.contains(id)).map(|(id, _)| id.clone()).collect();

@@ -6,7 +6,6 @@ use std::fs;
 use std::path::Path;
 
 use component_base::durable;
-use sorting::CollectTree as _;
 
 use super::{Error, io_error};
 use crate::names::OWN_REGISTRY;
@@ -55,7 +54,7 @@ fn all(registries: &Registries) -> BTreeMap<String, String> {
     let texts = names.map(|name| (if name == ANY { "_default" } else { name }.to_owned(), text(registries, name)));
     // Without a host that can pull, containerd asks neither the mirrors of `*` nor a resolver with search domains.
     let closed = format!("{MARK}server = \"https://{OWN_REGISTRY}\"\ncapabilities = [\"push\"]\n\n[host]\n");
-    texts.chain([(OWN_REGISTRY.to_owned(), closed)]).collect_tree()
+    texts.chain([(OWN_REGISTRY.to_owned(), closed)]).collect()
 }
 
 /// The hosts that containerd asks for the images of a registry, in order. The file may be the user's own.

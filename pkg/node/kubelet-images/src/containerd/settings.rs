@@ -8,7 +8,6 @@ use apimachinery::text::read_settings;
 use serde::Deserialize as _;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use sorting::{CollectTree as _, Sort as _};
 use toml::{Table, Value};
 
 use super::runtimes::RUNC_SHIM;
@@ -113,7 +112,7 @@ fn generated(options: &ContainerdOptions, runc: &Path, machine: &HostFeatures) -
         _ => json!({"runtime_type": kind}),
     };
     let others = options.runtimes.iter().map(|handler| (handler.name, runtime(handler.kind, &handler.program)));
-    let runtimes: BTreeMap<_, _> = others.chain([("runc", runtime(RUNC_SHIM, runc))]).collect_tree();
+    let runtimes: BTreeMap<_, _> = others.chain([("runc", runtime(RUNC_SHIM, runc))]).collect();
     let cri = json!({
         "sandbox_image": options.pause_image.as_deref().unwrap_or(crate::pause::IMAGE),
         "restrict_oom_score_adj": !machine.may_lower_oom_score,
@@ -159,7 +158,7 @@ fn drop_ins(directory: Option<&Path>) -> Result<Vec<(PathBuf, Table)>, Error> {
     let entries = directory.and_then(|directory| fs::read_dir(directory).ok()).into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|ending| ending == "toml"));
-    files.sort_stable();
+    files.sort();
     let read = |file: &Path| {
         let text =
             fs::File::open(file).map_err(Into::into).and_then(read_settings).map_err(|error| error.to_string())?;

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use apimachinery::image::{full_name, split_registry};
 use apimachinery::text::{SettingsError, read_settings};
 use k8s_openapi::api::core::v1::Secret;
-use sorting::Sort as _;
 
 use super::docker_config;
 use super::records::Credential;
@@ -81,7 +80,7 @@ impl Keyring {
     /// The logins for an image, most specific first.
     pub(super) fn credentials(&self, image: &str) -> Vec<Credential> {
         let mut found: Vec<_> = self.logins.iter().filter(|(pattern, _)| matches_registry(pattern, image)).collect();
-        found.sort_stable_by_key(|(pattern, _)| {
+        found.sort_by_key(|(pattern, _)| {
             let (host, path) = split_pattern(pattern);
             (host.contains('*'), std::cmp::Reverse(path.len()))
         });

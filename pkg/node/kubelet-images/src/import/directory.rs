@@ -17,7 +17,6 @@ use cri::containerd::Containerd;
 use kubelet_base::warn_once;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 use super::compression::ENDINGS;
 use super::{Error, add_archive, add_other_names, read_archive};
@@ -135,7 +134,7 @@ async fn import_all(
     if let Ok(text) = serde_json::to_vec(&known) {
         let _ = fs::write(records, text);
     }
-    known.into_iter().filter(|(path, _)| is_list(path)).flat_map(|(_, record)| record.names).collect_tree()
+    known.into_iter().filter(|(path, _)| is_list(path)).flat_map(|(_, record)| record.names).collect()
 }
 
 /// The names of imported and listed images, which are never garbage collected.

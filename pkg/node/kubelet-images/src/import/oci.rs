@@ -6,7 +6,6 @@ use apimachinery::image::full_name;
 use apimachinery::json;
 use cri::containerd::Descriptor;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::archive::{Archive, ArchiveContents};
 use super::{Error, ImageBlob};
@@ -123,5 +122,5 @@ fn walk(
 pub fn manifest_references(config: &str, layers: &[String]) -> BTreeMap<String, String> {
     let layers = layers.iter().enumerate().map(|(at, l)| (format!("containerd.io/gc.ref.content.l.{at}"), l.clone()));
     let config = (CONFIG_REFERENCE.to_owned(), config.to_owned());
-    std::iter::once(config).chain(layers).collect_tree()
+    std::iter::once(config).chain(layers).collect()
 }

@@ -9,7 +9,6 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use component_base::cleanup::remove_tree;
-use sorting::CollectTree as _;
 
 use super::Files;
 use super::ownership::{self, FsGroup};
@@ -34,7 +33,7 @@ type CleanFiles<'a> = BTreeMap<String, &'a ProjectedFile>;
 /// Makes `directory` contain exactly `files`; does nothing if it already does. `group` is the pod's fsGroup.
 pub fn write(directory: &Path, files: &Files, group: Option<FsGroup>) -> io::Result<()> {
     let cleaned = files.iter().map(|(path, file)| Ok((clean(path)?, file)));
-    let files = &cleaned.collect_tree::<io::Result<CleanFiles<'_>>>()?;
+    let files = &cleaned.collect::<io::Result<CleanFiles<'_>>>()?;
     fs::create_dir_all(directory)?;
     // A tmpfs keeps its sticky bit, as on Kubernetes.
     let sticky = fs::metadata(directory)?.permissions().mode() & 0o1000;
@@ -146,7 +145,7 @@ fn collect(root: &Path, directory: &Path, into: &mut BTreeSet<String>) -> io::Re
 
 /// Links the visible names (the first component of each path) through `..data`, and removes those that are gone.
 fn link_names(directory: &Path, files: &CleanFiles<'_>) -> io::Result<()> {
-    let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect_tree();
+    let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for name in &wanted {
         let link = directory.join(name);
         if fs::symlink_metadata(&link).is_err() {

@@ -10,7 +10,6 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
 use rustix::mount::MountFlags;
-use sorting::CollectTree as _;
 
 use super::mount_table::is_mounted;
 use super::ownership::{self, FsGroup};
@@ -73,8 +72,7 @@ impl EmptyDirMedium {
 /// The one size of huge pages that the pod's containers request.
 fn page_size(pod: &Pod) -> Result<String, MediumError> {
     let asked = pod.all_containers().flat_map(|container| resources::requests(container).into_keys());
-    let sizes: BTreeSet<String> =
-        asked.filter_map(|name| Some(name.strip_prefix("hugepages-")?.to_owned())).collect_tree();
+    let sizes: BTreeSet<String> = asked.filter_map(|name| Some(name.strip_prefix("hugepages-")?.to_owned())).collect();
     let mut sizes = sizes.into_iter();
     match (sizes.next(), sizes.next()) {
         (Some(size), None) => Ok(size),

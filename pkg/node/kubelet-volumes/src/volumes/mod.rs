@@ -49,7 +49,6 @@ use kubelet_base::machine::FileSystem;
 use kubelet_base::machine::NodeView;
 use kubelet_base::objects::PodObjects;
 use parking_lot::Mutex;
-use sorting::CollectTree as _;
 
 pub use self::csi::CsiPlugin;
 pub use container::{mount_statuses, wants_recursive_read_only};
@@ -256,7 +255,7 @@ impl Plugins {
 
     /// The volumes that must stay attached to the node, without duplicates.
     pub fn in_use(&self) -> BTreeSet<String> {
-        self.all.iter().flat_map(|plugin| plugin.in_use()).collect_tree()
+        self.all.iter().flat_map(|plugin| plugin.in_use()).collect()
     }
 
     /// Reserves a volume that only a single pod may use. Returns false if another pod has it.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::NFSVolumeSource;
-use sorting::Sort as _;
 
 use super::disks::file_system::run_mount;
 use super::mount_table::is_mounted;
@@ -56,7 +55,7 @@ impl VolumePlugin for NfsPlugin {
 fn arguments(source: &NFSVolumeSource, options: &[String], read_only: bool, at: &Path) -> Vec<String> {
     let mut options: Vec<&str> = options.iter().map(String::as_str).collect();
     options.extend(read_only.then_some("ro"));
-    options.sort_stable();
+    options.sort();
     options.dedup();
     let server = if source.server.contains(':') { format!("[{}]", source.server) } else { source.server.clone() };
     let mut arguments = vec!["-t".to_owned(), "nfs".to_owned()];

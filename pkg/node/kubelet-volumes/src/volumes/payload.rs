@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, KeyToPath, Pod, PodCertificateProjection, ProjectedVolumeSource, Secret, Volume, VolumeProjection,
 };
 use kubelet_base::pod::PodExt as _;
-use sorting::CollectTree as _;
 
 use super::atomic_writer::ProjectedFile;
 use super::certificates::{CertificateBundle, ProjectedSource};
@@ -86,7 +85,7 @@ fn certificate_files(
     ];
     let wanted =
         wanted.into_iter().filter_map(|(path, text)| Some((path.clone().filter(|path| !path.is_empty())?, text)));
-    wanted.map(|(path, text)| (path, private_file(pod, text.into_bytes(), default_mode, source.user))).collect_tree()
+    wanted.map(|(path, text)| (path, private_file(pod, text.into_bytes(), default_mode, source.user))).collect()
 }
 
 async fn project(
@@ -144,11 +143,11 @@ fn single_user(pod: &Pod) -> Option<u32> {
 fn config_map_entries(map: &ConfigMap) -> BTreeMap<String, Vec<u8>> {
     let text = map.data.iter().flatten().map(|(k, v)| (k.clone(), v.clone().into_bytes()));
     let binary = map.binary_data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone()));
-    text.chain(binary).collect_tree()
+    text.chain(binary).collect()
 }
 
 fn secret_entries(secret: &Secret) -> BTreeMap<String, Vec<u8>> {
-    secret.data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone())).collect_tree()
+    secret.data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone())).collect()
 }
 
 /// Selects all entries, or those in `items` under the paths given there.

@@ -15,7 +15,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, Volume};
 use kubelet_base::pod::{PodExt as _, is_safe_name};
 use parking_lot::Mutex;
-use sorting::CollectTree as _;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::Instant;
 
@@ -388,7 +387,7 @@ async fn make(
 /// Like upstream, reports each failed mount separately, and all volumes that were not attempted in one message.
 fn tell(volume_errors: BTreeMap<&str, VolumeNotReady>) -> PodVolumeErrors {
     let go = |names: &BTreeSet<&str>| format!("[{}]", names.iter().copied().collect::<Vec<_>>().join(" "));
-    let unmounted: BTreeSet<&str> = volume_errors.keys().copied().collect_tree();
+    let unmounted: BTreeSet<&str> = volume_errors.keys().copied().collect();
     let mut unprocessed = BTreeSet::new();
     let mut reasons = Vec::new();
     let mut messages = Vec::new();

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::{PodExt as _, QosClass};
 use kubelet_base::resources::pod_request_milli;
-use sorting::Sort as _;
 
 /// Takes the pods out of `others` that must go so that `pod` fits beside the rest. Takes none if that would not help.
 pub fn take_victims(pod: &Pod, others: &mut Vec<Arc<Pod>>, fits_beside: impl Fn(&[Arc<Pod>]) -> bool) -> Vec<Arc<Pod>> {
@@ -24,7 +23,7 @@ pub fn take_victims(pod: &Pod, others: &mut Vec<Arc<Pod>>, fits_beside: impl Fn(
     }
 
     // Each pod stays if there is still room for it. Higher classes and larger pods are tried first.
-    candidates.sort_stable_by_key(|other| {
+    candidates.sort_by_key(|other| {
         let class = other.qos_class();
         let size = ["memory", "cpu"].map(|name| pod_request_milli(other.pod_spec(), name));
         Reverse((class == QosClass::Guaranteed, class == QosClass::Burstable, size))

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use kubelet_base::cpu_set::CpuSet;
-use sorting::Sort as _;
 
 /// The CPUs of each socket, and the threads of each core.
 pub struct CpuTopology {
@@ -43,7 +42,7 @@ impl CpuTopology {
         let rest = free.without(&taken);
         let mut cores: Vec<Vec<u32>> =
             self.cores.iter().map(|core| core.intersection(&rest).copied().collect()).collect();
-        cores.sort_stable_by_key(Vec::len);
+        cores.sort_by_key(Vec::len);
         let missing = count - taken.len();
         taken.extend(cores.into_iter().flatten().take(missing));
         (taken.len() == count).then_some(taken)

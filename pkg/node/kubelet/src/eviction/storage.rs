@@ -15,7 +15,6 @@ use kubelet_base::pod::{PodExt as _, is_sidecar};
 use kubelet_base::reasons::PodFailure;
 use kubelet_base::resources;
 use kubelet_volumes::volumes::{Directories, DirectorySize};
-use sorting::Sort as _;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::kubelet::Kubelet;
@@ -63,7 +62,7 @@ async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
 /// By pod and container: the size of the newest instance's writable layer, as reported by the runtime.
 async fn layers(kubelet: &Arc<Kubelet>) -> HashMap<String, BTreeMap<String, u64>> {
     let mut stats = kubelet.runtime.list_container_stats().await.unwrap_or_default();
-    stats.sort_stable_by_key(|s| s.attributes.as_ref().and_then(|a| a.metadata.as_ref()).map_or(0, |m| m.attempt));
+    stats.sort_by_key(|s| s.attributes.as_ref().and_then(|a| a.metadata.as_ref()).map_or(0, |m| m.attempt));
     let mut layers: HashMap<String, BTreeMap<String, u64>> = HashMap::new();
     for stats in stats {
         let labels = stats.attributes.map(|a| a.labels).unwrap_or_default();

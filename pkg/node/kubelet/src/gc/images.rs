@@ -9,7 +9,6 @@ use kubelet_base::machine::FileSystem;
 use kubelet_base::warn_once;
 use kubelet_images::import::imported;
 use kubelet_images::needed::NeededImages;
-use sorting::Sort as _;
 use tokio::time::Instant;
 
 use crate::config::RuntimeChoice;
@@ -88,7 +87,7 @@ impl ImageGc {
     }
 
     async fn free(&self, kubelet: &Arc<Kubelet>, mut unused: Vec<v1::Image>, wanted: u64) -> u64 {
-        unused.sort_stable_by_key(|image| self.seen.get(&image.id).map(|(first, last)| (*last, *first)));
+        unused.sort_by_key(|image| self.seen.get(&image.id).map(|(first, last)| (*last, *first)));
         let mut freed = 0;
         for image in unused {
             let arrival = self.seen.get(&image.id).and_then(|(arrival, _)| *arrival);
@@ -133,7 +132,7 @@ mod tests {
         for expected in [&["busybox:1", "old:1"][..], &["busybox:1", "old:1"], &["busybox:1"]] {
             images.collect(&bench.kubelet).await.expect("a collection");
             let mut left = bench.kubelet.images.service().list_images().await.expect("images");
-            left.sort_stable_by_key(|image| image.id.clone());
+            left.sort_by_key(|image| image.id.clone());
             assert_eq!(left.iter().map(|image| image.id.as_str()).collect::<Vec<_>>(), expected);
             tokio::time::advance(AGE * 2 / 3).await;
         }

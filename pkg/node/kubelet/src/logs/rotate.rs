@@ -14,7 +14,6 @@ use component_base::task::spawn_blocking;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::warn_once;
-use sorting::Sort as _;
 
 /// How much of its log a container keeps.
 #[derive(Clone, Copy, Debug)]
@@ -131,7 +130,7 @@ pub fn parts(path: &Path) -> Vec<PathBuf> {
         .filter(|p| p.file_name().is_some_and(|n| n.to_string_lossy().starts_with(&prefix)))
         .filter(|p| p.extension().is_none_or(|e| e != "tmp"))
         .collect();
-    parts.sort_stable();
+    parts.sort();
     parts
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use sorting::CollectTree as _;
 
 /// The resources in the server's copy of the node.
 #[derive(Default)]
@@ -30,7 +29,7 @@ impl AdvertisedResources {
             .filter(|name| name.contains('/') && own.capacity.as_ref().is_none_or(|own| !own.contains_key(*name)))
             .filter(|name| self.capacity.get(*name) != self.allocatable.get(*name))
             .map(|name| (name.clone(), self.capacity.get(name).cloned()))
-            .collect_tree()
+            .collect()
     }
 }
 

@@ -13,7 +13,6 @@ use kubelet_base::failures::in_time;
 use kubelet_base::warn_once;
 use kubelet_images::containerd::runtimes::LABEL_PREFIX;
 use serde_json::{Value, json};
-use sorting::CollectTree as _;
 
 use super::status;
 use crate::config::Config;
@@ -62,7 +61,7 @@ async fn update(nodes: &Api<Node>, config: &Config) -> Result<(), kube::Error> {
     let present = existing.metadata.labels.unwrap_or_default();
     let wanted = labels(config);
     let removed = present.keys().filter(|key| key.starts_with(LABEL_PREFIX) && !wanted.contains_key(*key));
-    let mut labels: BTreeMap<_, _> = removed.map(|key| (key, None)).collect_tree();
+    let mut labels: BTreeMap<_, _> = removed.map(|key| (key, None)).collect();
     labels.extend(
         wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)).map(|(key, value)| (key, Some(value))),
     );
@@ -96,7 +95,7 @@ fn taints(config: &Config) -> Vec<Taint> {
 fn annotations(config: &Config) -> BTreeMap<&'static str, String> {
     let addresses: Vec<String> = config.node_ips.iter().map(ToString::to_string).collect();
     let is_told = config.cloud.is_external && config.cloud.has_chosen_addresses;
-    is_told.then(|| ("alpha.kubernetes.io/provided-node-ip", addresses.join(","))).into_iter().collect_tree()
+    is_told.then(|| ("alpha.kubernetes.io/provided-node-ip", addresses.join(","))).into_iter().collect()
 }
 
 /// Whether a node may set this label itself. In Kubernetes' own namespace the server allows only a few, so that a node
@@ -134,7 +133,7 @@ fn labels(config: &Config) -> BTreeMap<String, String> {
         ("beta.kubernetes.io/os", "linux"),
         ("beta.kubernetes.io/arch", arch),
     ];
-    let mut labels: BTreeMap<_, _> = own.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect_tree();
+    let mut labels: BTreeMap<_, _> = own.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
     let (own, refused): (Vec<_>, Vec<_>) = config.node_labels.clone().into_iter().partition(|(key, _)| may_set(key));
     if !refused.is_empty() {
         tracing::debug!(?refused, "ignoring labels that a node may not set itself");

@@ -9,7 +9,6 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubelet_base::machine::{NodeResources, file_system};
 use kubelet_base::names::NODE_IMAGES_MAX;
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::eviction;
 use crate::kubelet::Kubelet;
@@ -126,7 +125,7 @@ fn quantities(
         all.push((format!("hugepages-{name}"), if *bytes == 0 { "0".to_owned() } else { kib(*bytes) }));
     }
     all.extend(kubelet.devices.amounts().into_iter().map(devices).map(|(name, count)| (name, count.to_string())));
-    all.into_iter().map(|(name, value)| (name, Quantity(value))).collect_tree()
+    all.into_iter().map(|(name, value)| (name, Quantity(value))).collect()
 }
 
 /// The features that the runtime and its handlers report.
@@ -147,7 +146,7 @@ fn abilities(runtime: &v1::StatusResponse) -> (Option<api::NodeFeatures>, Option
 
 async fn images(kubelet: &Kubelet) -> Vec<api::ContainerImage> {
     let mut images = kubelet.answers.images.get(kubelet.images.list_with_origin()).await.unwrap_or_default();
-    images.sort_stable_by(|(a, _), (b, _)| b.size.cmp(&a.size).then(a.id.cmp(&b.id)));
+    images.sort_by(|(a, _), (b, _)| b.size.cmp(&a.size).then(a.id.cmp(&b.id)));
     images.truncate(NODE_IMAGES_MAX);
     images
         .into_iter()

@@ -15,7 +15,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use sorting::Sort as _;
 
 /// A container's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +113,7 @@ impl PodRuntimeStatus {
     /// Puts the pods' addresses of the same family as the node's first. Runtimes start with IPv4.
     pub fn prefer_family_of(&mut self, node_ip: IpAddr) {
         let is_other = |ip: &String| ip.contains(':') != node_ip.is_ipv6();
-        self.sandboxes.iter_mut().for_each(|sandbox| sandbox.ips.sort_stable_by_key(is_other));
+        self.sandboxes.iter_mut().for_each(|sandbox| sandbox.ips.sort_by_key(is_other));
     }
 }
 

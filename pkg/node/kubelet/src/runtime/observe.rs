@@ -7,7 +7,6 @@ use std::io::{Read as _, Seek as _, SeekFrom};
 use cri::{RuntimeService, v1};
 use jiff::Timestamp;
 use kubelet_base::names;
-use sorting::{CollectTree as _, Sort as _};
 
 use super::{ContainerRunState, ContainerStatus, PodRuntimeStatus, SandboxStatus};
 
@@ -18,7 +17,7 @@ pub async fn observe(
     uid: &str,
     known: &PodRuntimeStatus,
 ) -> Result<PodRuntimeStatus, cri::Error> {
-    let label_selector: BTreeMap<_, _> = [(names::POD_UID.to_owned(), uid.to_owned())].into_iter().collect_tree();
+    let label_selector: BTreeMap<_, _> = [(names::POD_UID.to_owned(), uid.to_owned())].into_iter().collect();
     let sandbox_filter = v1::PodSandboxFilter { label_selector: label_selector.clone(), ..Default::default() };
     let container_filter = v1::ContainerFilter { label_selector, ..Default::default() };
     let (sandboxes, containers) = tokio::try_join!(
@@ -41,8 +40,8 @@ pub async fn observe(
         status.containers.extend(read);
     }
     // The attempts count first, because the clock may have been set back.
-    status.sandboxes.sort_stable_by_key(|sandbox| Reverse((sandbox.attempt, sandbox.created_at)));
-    status.containers.sort_stable_by_key(|container| Reverse((container.restart_count, container.created_at)));
+    status.sandboxes.sort_by_key(|sandbox| Reverse((sandbox.attempt, sandbox.created_at)));
+    status.containers.sort_by_key(|container| Reverse((container.restart_count, container.created_at)));
     Ok(status)
 }
 

@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
-use sorting::CollectTree as _;
 
 use super::security;
 use crate::cgroups;
@@ -28,7 +27,7 @@ pub fn pod_labels(pod: &Pod) -> BTreeMap<String, String> {
         (names::POD_UID.to_owned(), pod.uid().to_owned()),
     ]
     .into_iter()
-    .collect_tree()
+    .collect()
 }
 
 /// The pod's (hostname, domain); the domain is empty without a subdomain.
@@ -77,7 +76,7 @@ pub fn sandbox_config(
     let security_context = Some(security::sandbox_context(pod, users));
     let spec = pod.pod_spec();
     let sysctls = spec.security_context.as_ref().and_then(|s| s.sysctls.as_ref());
-    let sysctls = sysctls.into_iter().flatten().map(|s| (s.name.clone(), s.value.clone())).collect_tree();
+    let sysctls = sysctls.into_iter().flatten().map(|s| (s.name.clone(), s.value.clone())).collect();
     let linux = v1::LinuxPodSandboxConfig {
         cgroup_parent: cgroups.pod_parent(pod),
         security_context,

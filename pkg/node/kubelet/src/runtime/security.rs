@@ -7,7 +7,6 @@ use cri::v1;
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, SELinuxOptions, SeccompProfile};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::pod::run_as_user;
-use sorting::Sort as _;
 
 /// Paths that are masked or read-only in a container, unless it is privileged or requests `procMount: Unmasked`.
 const MASKED: [&str; 12] = [
@@ -31,7 +30,7 @@ const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys",
 fn masked(processors: &Path) -> Vec<String> {
     let all = std::fs::read_dir(processors).into_iter().flatten().flatten();
     let mut heat: Vec<PathBuf> = all.map(|one| one.path().join("thermal_throttle")).filter(|p| p.exists()).collect();
-    heat.sort_stable();
+    heat.sort();
     MASKED.iter().map(|p| (*p).to_owned()).chain(heat.iter().map(|p| p.display().to_string())).collect()
 }
 

@@ -10,7 +10,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kubelet_base::machine::MachineInfo;
-use sorting::Sort as _;
 
 use self::families::announce;
 use self::groups::{GroupKind, MeasuredGroup};
@@ -61,7 +60,7 @@ impl<'a> FamilyWriter<'a> {
             ("pod", &group.pod),
         ];
         pairs.extend(more);
-        pairs.sort_stable();
+        pairs.sort();
         let _ = writeln!(self.out, "{}{} {value} {}", self.name, labels(&pairs), group.at.as_millisecond());
     }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use apimachinery::duration::format_go_duration;
 use serde_json::{Value, json};
-use sorting::CollectTree as _;
 
 use crate::config::{Config, EvictionThresholds, ReservedResources};
 
@@ -15,10 +14,7 @@ fn duration(time: Duration) -> String {
 
 fn thresholds(all: &EvictionThresholds) -> BTreeMap<String, String> {
     let text = all.to_string();
-    text.split(',')
-        .filter_map(|one| one.split_once('<'))
-        .map(|(name, amount)| (name.into(), amount.into()))
-        .collect_tree()
+    text.split(',').filter_map(|one| one.split_once('<')).map(|(name, amount)| (name.into(), amount.into())).collect()
 }
 
 fn reserved(ReservedResources { resources, pids }: ReservedResources) -> BTreeMap<&'static str, String> {
@@ -28,11 +24,7 @@ fn reserved(ReservedResources { resources, pids }: ReservedResources) -> BTreeMa
         ("ephemeral-storage", resources.ephemeral_storage, ""),
         ("pid", pids, ""),
     ];
-    amounts
-        .into_iter()
-        .filter(|row| row.1 > 0)
-        .map(|(name, amount, unit)| (name, format!("{amount}{unit}")))
-        .collect_tree()
+    amounts.into_iter().filter(|row| row.1 > 0).map(|(name, amount, unit)| (name, format!("{amount}{unit}"))).collect()
 }
 
 pub fn render(config: &Config) -> Value {
@@ -62,7 +54,7 @@ pub fn render(config: &Config) -> Value {
         "enforceNodeAllocatable": enforced.iter().filter(|row| row.1).map(|row| row.0).collect::<Vec<_>>(),
         "evictionHard": thresholds(&eviction.hard),
         "evictionSoft": thresholds(&eviction.soft),
-        "evictionSoftGracePeriod": grace.collect_tree::<BTreeMap<_, _>>(),
+        "evictionSoftGracePeriod": grace.collect::<BTreeMap<_, _>>(),
         "evictionPressureTransitionPeriod": duration(eviction.transition),
         "imageGCHighThresholdPercent": config.image_gc.high_threshold,
         "imageGCLowThresholdPercent": config.image_gc.low_threshold,

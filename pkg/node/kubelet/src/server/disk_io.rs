@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use sorting::CollectTree as _;
-
 /// Name and help, in the order of the counts.
 pub const FAMILIES: [(&str, &str); 4] = [
     ("container_fs_reads_bytes_total", "Bytes read"),
@@ -25,7 +23,7 @@ pub fn read(root: &Path, group: &str) -> ByDevice {
     }
     let old = |file: &str| text(&root.join("blkio"), &format!("blkio.throttle.{file}"));
     let counts = parse(&text(root, "io.stat"), [&old("io_service_bytes"), &old("io_serviced")]);
-    counts.into_iter().map(|(number, counts)| (device_path(&number).unwrap_or(number), counts)).collect_tree()
+    counts.into_iter().map(|(number, counts)| (device_path(&number).unwrap_or(number), counts)).collect()
 }
 
 /// Takes the file of version 2, and those of version 1 with bytes and with operations.

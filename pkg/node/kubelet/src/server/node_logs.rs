@@ -8,7 +8,6 @@ use axum::response::Response;
 use bytes::Bytes;
 use component_base::task;
 use http::{HeaderValue, StatusCode, header};
-use sorting::Sort as _;
 use tokio::io::AsyncReadExt as _;
 
 use super::query::QueryParameters;
@@ -40,7 +39,7 @@ fn list(directory: &Path) -> io::Result<Response> {
         name + slash
     };
     let mut names: Vec<String> = std::fs::read_dir(directory)?.flatten().map(name).collect();
-    names.sort_stable();
+    names.sort();
     let mut page = "<pre>\n".to_owned();
     for name in names {
         // Writing to a String cannot fail.

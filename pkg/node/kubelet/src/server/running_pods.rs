@@ -7,7 +7,6 @@ use cri::{RuntimeService, v1};
 use http::StatusCode;
 use kubelet_base::names;
 use serde_json::{Value, json};
-use sorting::CollectTree as _;
 
 use super::responses::text;
 
@@ -25,8 +24,7 @@ fn pod_of(labels: &BTreeMap<String, String>) -> Option<[&String; 3]> {
 
 fn list(sandboxes: &[v1::PodSandbox], containers: &[v1::Container]) -> Value {
     let ready = sandboxes.iter().filter(|sandbox| sandbox.state() == v1::PodSandboxState::SandboxReady);
-    let mut pods: BTreeMap<_, _> =
-        ready.filter_map(|sandbox| Some((pod_of(&sandbox.labels)?, Vec::new()))).collect_tree();
+    let mut pods: BTreeMap<_, _> = ready.filter_map(|sandbox| Some((pod_of(&sandbox.labels)?, Vec::new()))).collect();
     for container in containers.iter().filter(|container| container.state() == v1::ContainerState::ContainerRunning) {
         let Some(pod) = pod_of(&container.labels) else { continue };
         let image = container.image.as_ref().map(|image| &image.image);

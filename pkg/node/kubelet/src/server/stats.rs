@@ -12,7 +12,6 @@ use kubelet_base::pod::PodExt as _;
 use kubelet_volumes::volumes::{ClaimedVolume, VolumeUsage};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use sorting::Sort as _;
 
 use crate::kubelet::Kubelet;
 use crate::runtime::observe;
@@ -179,7 +178,7 @@ type Family = (&'static str, &'static str, fn(&VolumeUsage) -> u64);
 /// The metrics used by alerts about full volumes. A claim used by several pods appears once.
 pub async fn volume_metrics(kubelet: &Kubelet) -> String {
     let mut claims: Vec<(ClaimedVolume, VolumeUsage)> = kubelet.volumes.usage().await;
-    claims.sort_stable_by(|(a, _), (b, _)| (&a.namespace, &a.claim).cmp(&(&b.namespace, &b.claim)));
+    claims.sort_by(|(a, _), (b, _)| (&a.namespace, &a.claim).cmp(&(&b.namespace, &b.claim)));
     claims.dedup_by(|(a, _), (b, _)| (&a.namespace, &a.claim) == (&b.namespace, &b.claim));
     const FAMILIES: [Family; 6] = [
         ("available_bytes", "Number of available bytes in the volume", |found| found.file_system.available),

@@ -6,7 +6,6 @@ use std::fmt;
 use backup::SnapshotHeader;
 use backup::lineage::LineageStart;
 use jiff::Timestamp;
-use sorting::{CollectTree as _, Sort as _};
 
 use crate::line_id::LineId;
 
@@ -64,7 +63,7 @@ impl BackupLine {
         let restored = start.as_ref().map(|start| start.time).or(backup::revision::time_of(first_revision));
         let mut offsets: Vec<i64> =
             traces.iter().filter_map(|one| Some(one.stored?.saturating_sub(one.time))).collect();
-        offsets.sort_stable();
+        offsets.sort();
         let stored = || traces.iter().filter_map(|trace| trace.stored);
         let span = (-head.1).saturating_sub(first);
         let stored_span = stored().max().unwrap_or(0) - stored().min().unwrap_or(0);
@@ -72,7 +71,7 @@ impl BackupLine {
             id: LineId(id),
             // Servers that joined under version 0.2.0 name no earlier IDs.
             earlier: headers().map(|header| &header.earlier).max_by_key(|ids| ids.len()).cloned().unwrap_or_default(),
-            nodes: headers().map(|header| header.node.clone()).collect_tree(),
+            nodes: headers().map(|header| header.node.clone()).collect(),
             revision: head.0,
             is_dropped,
             start,

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backup::lineage::ReplacedCluster;
 use jiff::Timestamp;
-use sorting::{CollectTree as _, Sort as _};
 
 pub(crate) use self::line::BackupEntry;
 pub use self::line::BackupLine;
@@ -34,9 +33,9 @@ impl BackupLines {
         let line =
             |(id, traces): (&u64, &Vec<BackupEntry<'_>>)| BackupLine::new(*id, traces, dropped.contains(&LineId(*id)));
         let mut all: Vec<BackupLine> = traces.iter().map(line).collect();
-        all.sort_stable_by_key(|line| (line.begun, line.revision));
+        all.sort_by_key(|line| (line.begun, line.revision));
         // A restore from the snapshot of a server that joined under version 0.2.0 knows only its parent.
-        let known: BTreeMap<u64, Vec<u64>> = all.iter().map(|line| (line.id.0, line.earlier.clone())).collect_tree();
+        let known: BTreeMap<u64, Vec<u64>> = all.iter().map(|line| (line.id.0, line.earlier.clone())).collect();
         for line in &mut all {
             let mut at = 0;
             while let Some(ancestor) = line.earlier.get(at) {

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
-use sorting::Sort as _;
 
 use super::flip::flipped_bit;
 use super::frame::{LogRecord, any_frame_after, frame_at, records};
@@ -49,7 +48,7 @@ pub(super) struct WritePosition {
 
 pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<RecoveredLog, LogDamage> {
     let mut ids: Vec<u64> = disk.list()?.iter().filter_map(|name| segment::id_of(name)).collect();
-    ids.sort_stable();
+    ids.sort();
     let mut recovery = LogRecovery { state: InMemoryLog::default(), number: None, last: 0..0 };
     for (at, id) in ids.iter().enumerate() {
         let file = disk.open(&segment::name(*id), false)?;

@@ -3,8 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use sorting::Sort as _;
-
 use crate::disk::{Disk, DiskFile};
 
 const SUFFIX: &str = ".log";
@@ -58,7 +56,7 @@ pub(super) fn recycle(disk: &dyn Disk, id: u64) -> io::Result<()> {
 pub(super) fn remove_before(disk: &dyn Disk, id: u64) -> io::Result<()> {
     let mut earlier: Vec<u64> =
         disk.list()?.iter().filter_map(|name| id_of(name)).filter(|found| *found < id).collect();
-    earlier.sort_stable();
+    earlier.sort();
     earlier.into_iter().try_for_each(|id| disk.remove(&name(id)))?;
     disk.sync()
 }

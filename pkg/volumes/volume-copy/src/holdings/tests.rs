@@ -34,7 +34,7 @@ fn held(location: &VolumeLocation) -> String {
         format!("{role}:{}", found.held.stamp.map_or("-".to_owned(), |stamp| stamp.version.epoch.to_string()))
     };
     let mut all: Vec<String> = list(&location.root, &[], true).unwrap().into_iter().map(describe).collect();
-    sorting::Sort::sort_stable(&mut all[..]);
+    all.sort();
     all.join(" ")
 }
 

@@ -30,7 +30,7 @@ impl Nodes {
     pub(super) fn stored(&self, directory: &str) -> Vec<PathBuf> {
         let root = self.files.directory.join(directory);
         let mut files: Vec<_> = listing(&root).keys().map(|name| root.join(name)).filter(|it| it.is_file()).collect();
-        sorting::Sort::sort_stable_by_key(&mut files[..], |path| path.metadata().unwrap().len());
+        files.sort_by_key(|path| path.metadata().unwrap().len());
         files
     }
 

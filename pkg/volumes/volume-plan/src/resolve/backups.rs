@@ -2,7 +2,6 @@
 
 use client::ObjectKey;
 use jiff::Timestamp;
-use sorting::Sort as _;
 use volume_api::catalogue::{BackupEntry, BackupOrigin};
 use volume_api::counter::credible_times;
 use volume_api::record::Beginning;
@@ -47,7 +46,7 @@ pub fn candidates<'a>(facts: &'a ClusterFacts, claim: &ObjectKey, spec: &Operati
     if spec.time.is_none() && spec.from_volume.is_none() {
         prefer(&mut all, &|entry| !entry.description.is_fallback);
     }
-    all.sort_stable_by_key(|entry| entry.counter());
+    all.sort_by_key(|entry| entry.counter());
     if let Some(limit) = spec.time {
         all.truncate(count_up_to(&all, limit, facts.now));
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::NodeRequest;
 use crate::Operation;
@@ -75,8 +74,7 @@ fn has(object: &Value, path: &str) -> bool {
 
 fn forbidden_labels(new: &Value, old: &Value) -> String {
     let value = |object: &Value, key: &str| object.labels().and_then(|l| l.get(key)).cloned();
-    let keys: BTreeSet<&String> =
-        [new, old].into_iter().filter_map(|o| o.labels()).flat_map(|l| l.keys()).collect_tree();
+    let keys: BTreeSet<&String> = [new, old].into_iter().filter_map(|o| o.labels()).flat_map(|l| l.keys()).collect();
     let changed = keys.into_iter().filter(|key| value(new, key) != value(old, key));
     changed.filter(|key| is_forbidden(key)).cloned().collect::<Vec<_>>().join(", ")
 }

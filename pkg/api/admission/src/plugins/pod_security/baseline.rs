@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::level::PodSecurityVersion;
 use super::visit::{
@@ -49,7 +48,7 @@ const BASELINE_CAPABILITIES: &[&str] = &[
 pub fn baseline_capabilities(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let bad = bad_containers(pod, |c| !added_capabilities(c, BASELINE_CAPABILITIES).is_empty());
     let extra: BTreeSet<&str> =
-        pod.containers().flat_map(|(_, c)| added_capabilities(c, BASELINE_CAPABILITIES)).collect_tree();
+        pod.containers().flat_map(|(_, c)| added_capabilities(c, BASELINE_CAPABILITIES)).collect();
     if bad.is_empty() {
         return None;
     }
@@ -73,7 +72,7 @@ pub fn host_ports(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding
         container.array_at("ports").iter().filter_map(|p| p.i64_at("hostPort")).filter(|p| *p != 0).collect()
     };
     let bad = bad_containers(pod, |c| !ports_of(c).is_empty());
-    let ports: BTreeSet<String> = pod.containers().flat_map(|(_, c)| ports_of(c)).map(|p| p.to_string()).collect_tree();
+    let ports: BTreeSet<String> = pod.containers().flat_map(|(_, c)| ports_of(c)).map(|p| p.to_string()).collect();
     if bad.is_empty() {
         return None;
     }
@@ -95,7 +94,7 @@ pub fn host_probes_and_lifecycle(pod: &CheckedPod<'_>, _: PodSecurityVersion) ->
     if bad.is_empty() {
         return None;
     }
-    let all: BTreeSet<String> = pod.containers().flat_map(|(_, c)| hosts(c)).collect_tree();
+    let all: BTreeSet<String> = pod.containers().flat_map(|(_, c)| hosts(c)).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     let uses = plural("uses", "use", bad.len());
     let noun = plural("probe or lifecycle host", "probe or lifecycle hosts", all.len());
@@ -121,11 +120,8 @@ pub fn apparmor(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> 
     }
     let set = bad_containers(pod, |c| !allowed(text(context(c, "appArmorProfile/type"))));
     if !set.is_empty() {
-        let types: BTreeSet<&str> = pod
-            .containers()
-            .map(|(_, c)| text(context(c, "appArmorProfile/type")))
-            .filter(|t| !allowed(t))
-            .collect_tree();
+        let types: BTreeSet<&str> =
+            pod.containers().map(|(_, c)| text(context(c, "appArmorProfile/type"))).filter(|t| !allowed(t)).collect();
         let types: Vec<&str> = types.into_iter().collect();
         details.push(format!("{} must not set AppArmor profile type to {}", containers(&set), quoted(&types)));
     }
@@ -145,7 +141,7 @@ pub fn proc_mount(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding
         return None;
     }
     let kinds: BTreeSet<&str> =
-        pod.containers().map(|(_, c)| of(c)).filter(|k| !matches!(*k, "" | "Default")).collect_tree();
+        pod.containers().map(|(_, c)| of(c)).filter(|k| !matches!(*k, "" | "Default")).collect();
     let kinds: Vec<&str> = kinds.into_iter().collect();
     finding("procMount", format!("{} must not set securityContext.procMount to {}", containers(&bad), quoted(&kinds)))
 }
@@ -200,7 +196,7 @@ pub fn selinux(pod: &CheckedPod<'_>, version: PodSecurityVersion) -> Option<Find
         return None;
     }
     let all: Vec<&Value> = of_pod.into_iter().chain(pod.containers().filter_map(|(_, c)| of(c))).collect();
-    let types: BTreeSet<&str> = all.iter().map(|o| o.str_at("type")).filter(|t| !allowed(t)).collect_tree();
+    let types: BTreeSet<&str> = all.iter().map(|o| o.str_at("type")).filter(|t| !allowed(t)).collect();
     let types: Vec<&str> = types.into_iter().collect();
     let mut parts = Vec::new();
     if !types.is_empty() {

@@ -6,7 +6,6 @@ use apimachinery::field::{Error, Path};
 use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use serde_json::Value;
-use sorting::Sort as _;
 
 use super::checks::violations;
 use super::level::{NamespacePolicy, PREFIX, PodSecurityLevel};
@@ -103,7 +102,7 @@ impl PodSecurity {
         (a.warn)(format!(
             "existing pods in namespace {namespace:?} violate the new PodSecurity enforce level {level:?}"
         ));
-        lines.sort_stable();
+        lines.sort();
         for same in lines.chunk_by(|a, b| a.0 == b.0) {
             let more = match same.len() {
                 1 => String::new(),

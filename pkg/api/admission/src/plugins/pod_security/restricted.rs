@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::level::PodSecurityVersion;
 use super::visit::{
@@ -37,7 +36,7 @@ pub fn restricted_capabilities(pod: &CheckedPod<'_>, version: PodSecurityVersion
     }
     if !adding.is_empty() {
         let extra: BTreeSet<&str> =
-            pod.containers().flat_map(|(_, c)| added_capabilities(c, &["NET_BIND_SERVICE"])).collect_tree();
+            pod.containers().flat_map(|(_, c)| added_capabilities(c, &["NET_BIND_SERVICE"])).collect();
         let extra: Vec<&str> = extra.into_iter().collect();
         let list = quoted(&extra);
         details.push(format!("{} must not include {list} in securityContext.capabilities.add", containers(&adding)));

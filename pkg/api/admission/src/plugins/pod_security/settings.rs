@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use super::level::{NamespacePolicy, PREFIX};
 
@@ -53,12 +52,12 @@ impl TryFrom<PodSecurityFile> for PodSecuritySettings {
             return Err(format!("defaults.{unknown}: unknown field, expected one of {}", MODES.join(", ")));
         }
         let labels: Map<String, Value> =
-            defaults.into_iter().map(|(mode, value)| (format!("{PREFIX}{mode}"), value.into())).collect_tree();
+            defaults.into_iter().map(|(mode, value)| (format!("{PREFIX}{mode}"), value.into())).collect();
         // One at a time: unlike a label, the default for `enforce` does not imply one for `warn`.
         let mut defaults = NamespacePolicy::default();
         for label in labels {
             let is_enforce = label.0.ends_with("/enforce");
-            let (read, errors) = defaults.with(Some(&[label].into_iter().collect_tree()));
+            let (read, errors) = defaults.with(Some(&[label].into_iter().collect()));
             if let Some((label, value, why)) = errors.first() {
                 return Err(format!("defaults.{}: Invalid value: {value:?}: {why}", label.trim_start_matches(PREFIX)));
             }

@@ -7,7 +7,6 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_qualified_name, is_valid_label_value};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use crate::check;
 use crate::podspec::{affinity, resources};
@@ -77,7 +76,7 @@ fn networks(errors: &mut ErrorList, spec: &Value) {
     for (i, network) in list.iter().enumerate() {
         check::cidr(errors, &at.index(i), network);
     }
-    let families: BTreeSet<bool> = list.iter().map(|network| network.contains(':')).collect_tree();
+    let families: BTreeSet<bool> = list.iter().map(|network| network.contains(':')).collect();
     if list.len() > 2 || families.len() < list.len() {
         let why = "may specify no more than one CIDR for each IP family";
         errors.push(Error::invalid(&at, spec.field("podCIDRs").clone(), why));

@@ -9,7 +9,6 @@ use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name};
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
-use sorting::CollectTree as _;
 
 use super::{annotations_path, container_status};
 use crate::addresses::{legacy_ip, sloppy_ip};
@@ -140,7 +139,7 @@ fn extended_claim(errors: &mut ErrorList, at: &Path, spec: &Value, status: &Valu
     let fields = ["containerName", "resourceName", "requestName"];
     let containers = spec.list("initContainers").iter().chain(spec.list("containers"));
     let containers: std::collections::BTreeMap<_, _> =
-        containers.map(|container| (container.text("name"), container)).collect_tree();
+        containers.map(|container| (container.text("name"), container)).collect();
     let is_repeated = repeats(mappings.iter().map(|mapping| fields.map(|field| mapping.text(field))));
     for (i, mapping) in mappings.iter().enumerate() {
         let at_mapping = list_at.index(i);
@@ -206,7 +205,7 @@ fn addresses(errors: &mut ErrorList, at: &Path, list: &[Value], before: &[Value]
         return;
     }
     let families: BTreeSet<bool> =
-        list.iter().filter_map(|a| sloppy_ip(a.text("ip"))).map(|ip| IpAddr::is_ipv6(&ip)).collect_tree();
+        list.iter().filter_map(|a| sloppy_ip(a.text("ip"))).map(|ip| IpAddr::is_ipv6(&ip)).collect();
     if families.len() < 2 || list.len() > 2 {
         let why = "may specify no more than one IP for each IP family";
         errors.push(Error::invalid(at, list.to_vec(), why));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use apimachinery::Object;
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 use crate::strategy::keep_status;
 use crate::tree::{FillFields, JsonFields, spec_mut};
@@ -61,7 +60,7 @@ fn keep_node_ports(spec: &mut Map<String, Value>, old: &Value) {
         .list("ports")
         .iter()
         .filter_map(|p| Some((p.text("name").to_owned(), p.int("nodePort").filter(|n| *n != 0)?)))
-        .collect_tree();
+        .collect();
     spec.each("ports", |port| {
         if port.int("nodePort").unwrap_or(0) == 0
             && let Some(number) = known.get(port.text("name")).filter(|n| !used.contains(n))

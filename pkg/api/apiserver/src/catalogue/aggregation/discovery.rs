@@ -5,7 +5,6 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::json;
 use serde_json::{Map, Value};
-use sorting::Sort as _;
 
 use super::RemoteApi;
 use super::priorities::{group_priority, is_built_in};
@@ -22,7 +21,7 @@ fn groups(remotes: &Remotes) -> Vec<(&str, Vec<&RemoteApi>)> {
         }
     }
     for (_, versions) in &mut groups {
-        versions.sort_stable_by_key(|remote| std::cmp::Reverse(remote.version_priority));
+        versions.sort_by_key(|remote| std::cmp::Reverse(remote.version_priority));
     }
     groups
 }

@@ -16,7 +16,6 @@ use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use sorting::Sort as _;
 use tokio::sync::watch;
 
 use crate::outbound::{HttpsDestination, OutboundClient, ServerTrust};
@@ -159,7 +158,7 @@ impl AggregatedApis {
         let remotes = self.remotes();
         let mut known: Vec<(i64, &Arc<AggregatedOpenApiSpec>)> =
             remotes.iter().filter_map(|remote| Some((remote.group_priority, remote.foreign.as_ref()?))).collect();
-        known.sort_stable_by_key(|(priority, _)| std::cmp::Reverse(*priority));
+        known.sort_by_key(|(priority, _)| std::cmp::Reverse(*priority));
         known.into_iter().map(|(_, document)| document.clone()).collect()
     }
 }

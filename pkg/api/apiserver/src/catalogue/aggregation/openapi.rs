@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use serde_json::{Map, Value};
-use sorting::CollectTree as _;
 
 const DEFINITIONS: &str = "#/definitions/";
 const PARAMETERS: &str = "#/parameters/";
@@ -32,8 +31,7 @@ impl AggregatedOpenApiSpec {
             paths.values_mut().for_each(|path| resolve(path, parameters));
         }
         let Value::Object(mut definitions) = document["definitions"].take() else { return None };
-        let used: BTreeSet<String> =
-            reached(paths.values(), &definitions).into_iter().map(str::to_owned).collect_tree();
+        let used: BTreeSet<String> = reached(paths.values(), &definitions).into_iter().map(str::to_owned).collect();
         definitions.retain(|name, _| used.contains(name));
         Some(Self { tag, paths, definitions })
     }
@@ -43,7 +41,7 @@ impl AggregatedOpenApiSpec {
     pub fn merge_into(&self, all: &mut Value) {
         let taken = object_mut(&mut all["paths"]);
         let added = self.paths.iter().filter(|(path, _)| !taken.contains_key(path.as_str()));
-        let mut paths: Map<String, Value> = added.map(|(path, item)| (path.clone(), item.clone())).collect_tree();
+        let mut paths: Map<String, Value> = added.map(|(path, item)| (path.clone(), item.clone())).collect();
         let used = reached(paths.values(), &self.definitions);
         let known = object_mut(&mut all["definitions"]);
         let names = self.new_names(&used, known);

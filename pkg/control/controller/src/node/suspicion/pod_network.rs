@@ -6,7 +6,6 @@ use client::Cached as _;
 use failover::pod_network::{describe, is_announced};
 use failover::suspicion::{is_mass_failure, is_server, reported_by};
 use k8s_openapi::api::core::v1::Node;
-use sorting::Sort as _;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PodNetworkVerdict {
@@ -44,7 +43,7 @@ impl PodNetworkVerdict {
 /// The message of the node's condition.
 pub(super) fn message(node: &Node, nodes: &[Arc<Node>]) -> String {
     let mut servers: Vec<String> = witnesses(node, nodes).into_iter().map(describe).collect();
-    servers.sort_stable();
+    servers.sort();
 
     let mut text = format!(
         "{} sends heartbeats, but the pod network carries no answer from it to {}",

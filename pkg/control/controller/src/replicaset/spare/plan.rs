@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use failover::spare::SPARE_FOR;
-use sorting::Sort as _;
 
 use crate::pod::SlimPod;
 
@@ -51,9 +50,7 @@ impl SparePodPlan {
         let mut plan = Self::default();
         for original in active().filter(|pod| original_of(pod).is_none()) {
             let mut spares = spares.remove(original.name.as_str()).unwrap_or_default();
-            spares.sort_stable_by_key(|spare| {
-                (stranded.has(spare), !is_available(spare), spare.created, spare.name.clone())
-            });
+            spares.sort_by_key(|spare| (stranded.has(spare), !is_available(spare), spare.created, spare.name.clone()));
             plan.settle(original.clone(), spares, stranded, &is_available);
         }
         plan

@@ -21,7 +21,6 @@ use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment, VolumeAttachmen
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
-use sorting::Sort as _;
 use tokio::time::Instant;
 use volume_binding::{Claim, ClaimPhase, CsiSource, Volume};
 
@@ -282,7 +281,7 @@ impl AttachDetachController {
         let mut names: Vec<String> = volumes
             .filter_map(|volume| volume.csi.as_ref().map(|csi| csi::in_use(&csi.driver, &csi.volume_handle)))
             .collect();
-        names.sort_stable();
+        names.sort();
         names.into_iter().map(|name| AttachedVolume { name, device_path: String::new() }).collect()
     }
 }

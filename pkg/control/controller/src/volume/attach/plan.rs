@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use compact_str::CompactString;
 use k8s_openapi::api::core::v1::Node;
-use sorting::Sort as _;
 
 use crate::node::is_ready;
 use crate::pod::SlimPod;
@@ -143,7 +142,7 @@ pub fn plan(wanted: &Wanted, places: &[AttachmentState], is_exclusive: bool) -> 
     let mut missing: Vec<_> =
         wanted.iter().filter(|(node, _)| places.iter().all(|place| place.node != **node)).collect();
     // The oldest pods are served first.
-    missing.sort_stable_by_key(|(_, pods)| pods.iter().map(|pod| pod.created).min());
+    missing.sort_by_key(|(_, pods)| pods.iter().map(|pod| pod.created).min());
     for (node, _) in missing {
         if !is_exclusive || (keepers.is_empty() && places.is_empty()) {
             plan.steps.push(AttachStep::Attach { node: node.clone() });
@@ -151,7 +150,7 @@ pub fn plan(wanted: &Wanted, places: &[AttachmentState], is_exclusive: bool) -> 
         } else if !keepers.is_empty() {
             let users = keepers.iter().filter_map(|keeper| wanted.get(*keeper)).flatten();
             let mut users: Vec<_> = users.map(|pod| pod.name.clone()).collect();
-            users.sort_stable();
+            users.sort();
             plan.steps.push(AttachStep::Refuse { node: node.clone(), users });
         }
         // Otherwise it is about to become free, which triggers another sync.

@@ -71,7 +71,7 @@ impl VolumeCopyController {
         }
 
         names.retain(|name| *name != volume.name && !name.is_empty());
-        sorting::Sort::sort_stable(&mut names[..]);
+        names.sort();
         names.dedup();
         names
     }

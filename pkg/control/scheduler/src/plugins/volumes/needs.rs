@@ -5,7 +5,6 @@ use std::sync::Arc;
 use client::ObjectKey;
 use compact_str::CompactString;
 use k8s_openapi::api::storage::v1::StorageClass;
-use sorting::Sort as _;
 use volume_binding::{Claim, NO_PROVISIONER, Volume, VolumeCandidates, allows, waits_for_consumer};
 
 use super::{CsiStorageCapacity, VolumeBindingCache};
@@ -73,7 +72,7 @@ impl VolumeNeeds {
         if claims.is_empty() {
             return Ok(None);
         }
-        claims.sort_stable_by(|a, b| (a.request, &a.name).cmp(&(b.request, &b.name)));
+        claims.sort_by(|a, b| (a.request, &a.name).cmp(&(b.request, &b.name)));
         claims.dedup_by(|a, b| a.name == b.name);
         let mut needs = Self::default();
         for claim in claims {

@@ -10,7 +10,6 @@ use k8s_openapi::api::core::v1::{Secret, SecretReference, ServiceAccountTokenPro
 use k8s_openapi::api::storage::v1::CSIDriver;
 use kubelet_base::pod::PodExt as _;
 use serde_json::json;
-use sorting::CollectTree as _;
 
 use super::CsiPlugin;
 use super::places::CsiVolumeRecord;
@@ -138,7 +137,7 @@ impl CsiPlugin {
         let found = Api::<Secret>::namespaced(client.clone(), namespace).get(name).await;
         let failed = |error| VolumeError::Refused(format!("fetching {what} {namespace}/{name} failed: {error}"));
         let data = found.map_err(failed)?.data.unwrap_or_default();
-        Ok(data.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect_tree())
+        Ok(data.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
     }
 }
 

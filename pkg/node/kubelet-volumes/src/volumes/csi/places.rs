@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use kubelet_base::checkpoint::{read, write_changed};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use sorting::CollectTree as _;
 
 use crate::volumes::gone_is_fine;
 
@@ -110,7 +109,7 @@ pub fn published(all_pods: &Path, volume: Option<&str>) -> BTreeMap<PathBuf, Csi
     let volumes = entries(all_pods.to_owned()).flat_map(|pod| entries(pod.join("volumes/kubernetes.io~csi")));
     let named =
         volumes.filter(|directory| volume.is_none_or(|name| directory.file_name().is_some_and(|found| found == name)));
-    named.filter_map(|directory| Some((directory.clone(), CsiVolumeRecord::load(&directory)?))).collect_tree()
+    named.filter_map(|directory| Some((directory.clone(), CsiVolumeRecord::load(&directory)?))).collect()
 }
 
 #[cfg(test)]

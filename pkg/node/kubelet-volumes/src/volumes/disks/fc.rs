@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::FCVolumeSource;
 use kubelet_base::pod::is_safe_name;
 use serde::{Deserialize, Serialize};
-use sorting::Sort as _;
 
 use super::{Disk, FromNetwork, RemoteDisk, scsi};
 use crate::volumes::tools::HostTools;
@@ -60,7 +59,7 @@ impl FibreChannelDisk {
             let names = scsi::names(&root.join("dev/disk/by-path")).into_iter().filter(is_one);
             names.filter_map(|name| target("dev/disk/by-path", &name)).collect()
         };
-        found.sort_stable();
+        found.sort();
         found.dedup();
         found
     }

@@ -2,8 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use sorting::Sort as _;
-
 use crate::volumes::VolumeError;
 use crate::volumes::tools::{HostTools, ToolOutput};
 
@@ -86,7 +84,7 @@ impl DeviceMount {
 
 fn with_defaults(options: &[String]) -> String {
     let mut options: Vec<&str> = options.iter().map(String::as_str).collect();
-    options.sort_stable();
+    options.sort();
     options.dedup();
     options.push("defaults");
     options.join(",")

@@ -12,7 +12,6 @@ use client::Api;
 use k8s_openapi::api::core::v1::Secret;
 use kubelet_base::pod::PodExt as _;
 use serde::{Deserialize, Serialize};
-use sorting::CollectTree as _;
 
 use self::session::session;
 use super::{Disk, FromNetwork, RemoteDisk, scsi};
@@ -239,7 +238,7 @@ fn settings(shown: &str) -> BTreeMap<&str, &str> {
     let pairs = shown.lines().filter_map(|line| line.trim().split_once(" = "));
     pairs
         .filter(|(key, value)| key.starts_with("iface.") && *key != "iface.iscsi_ifacename" && *value != "<empty>")
-        .collect_tree()
+        .collect()
 }
 
 #[async_trait]
@@ -391,7 +390,7 @@ impl IscsiSource {
         let found = Api::<Secret>::namespaced(client.clone(), namespace).get(&reference.name).await;
         let data = found.map_err(|error| failed(error.to_string()))?.data.unwrap_or_default();
         let values = data.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned()));
-        Ok(ChapSecrets { for_discovery, for_session, values: values.collect_tree() })
+        Ok(ChapSecrets { for_discovery, for_session, values: values.collect() })
     }
 }
 

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use component_base::watcher::{DirectoryWatcher, WatchFlags};
-use sorting::Sort as _;
 
 use crate::volumes::VolumeError;
 use crate::volumes::tools::HostTools;
@@ -14,7 +13,7 @@ use crate::volumes::tools::HostTools;
 pub fn names(directory: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.sort_stable();
+    names.sort();
     names
 }
 
