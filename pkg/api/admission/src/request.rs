@@ -1,8 +1,7 @@
 //! The description of a request for webhooks and expressions.
 
-use apimachinery::tree::json;
 use apimachinery::{GroupVersionKind, GroupVersionResource};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::Attributes;
 use crate::versions::ServedEndpoint;

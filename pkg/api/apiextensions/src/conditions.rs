@@ -1,8 +1,7 @@
 //! Conditions of a definition: found by type, listed in order of creation.
 
 use apimachinery::meta::ObjectExt;
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The wanted state of a condition; `set` adds the time.
 pub(crate) struct CrdCondition<'a> {

@@ -2,10 +2,9 @@
 //! fly.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::{is_dns1123_subdomain, is_qualified_name};
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cells::since;
 use crate::resource::{KindFunctions, ResourceRow, SelectableField, TableColumn};

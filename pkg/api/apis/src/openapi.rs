@@ -26,9 +26,8 @@ impl OpenApiDocument {
 
 /// The response at `/openapi/v3`: the URL of each group version's document.
 pub fn v3_index() -> serde_json::Value {
-    let entry =
-        |d: &OpenApiDocument| (d.path.to_owned(), apimachinery::tree::json!({ "serverRelativeURL": d.v3_url() }));
-    apimachinery::tree::json!({ "paths": V3.iter().map(entry).collect::<serde_json::Map<_, _>>() })
+    let entry = |d: &OpenApiDocument| (d.path.to_owned(), serde_json::json!({ "serverRelativeURL": d.v3_url() }));
+    serde_json::json!({ "paths": V3.iter().map(entry).collect::<serde_json::Map<_, _>>() })
 }
 
 /// The document of a group version, by its path below `/openapi/v3` (`apis/apps/v1`).

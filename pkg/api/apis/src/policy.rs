@@ -32,7 +32,7 @@ pub const ROWS: &[ResourceRow] = &[ResourceRow {
     subresources: &[Subresource::STATUS],
     strategy: KindFunctions {
         prepare_for_create: |o| {
-            let status = apimachinery::tree::json!({
+            let status = serde_json::json!({
                 "currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0,
             });
             apimachinery::meta::object_mut(o).insert("status".to_owned(), status);

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use apimachinery::UserInfo;
 use apimachinery::annotate::AuditAnnotator;
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::tree::json;
 use auth::RequestAttributes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::policy::{Level, PolicyDecision, Stage};
 use crate::{Auditor, LogFile};

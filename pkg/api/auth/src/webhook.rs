@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 
 use apimachinery::UserInfo;
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::tree::json;
 use async_trait::async_trait;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::RequestAttributes;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};

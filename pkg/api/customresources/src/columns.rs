@@ -23,7 +23,7 @@ pub(crate) fn columns(version: &Value) -> (Vec<TableColumn>, Vec<PrinterColumnCe
         priority: 0,
     };
     let named = version.array_at("additionalPrinterColumns");
-    let age = apimachinery::tree::json!([{
+    let age = serde_json::json!([{
         "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp",
         "description": "Time since the object was created.",
     }]);

@@ -1,7 +1,6 @@
 //! The default levels and schemas: upstream's mandatory and suggested ones.
 
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// The annotation that says whether the server updates the spec of a default object with each release.

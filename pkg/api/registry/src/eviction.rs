@@ -4,9 +4,8 @@
 use apimachinery::labels::LabelSelector;
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::status::{StatusCause, StatusDetails};
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::StoredObject;
 
 use crate::call::{DeleteOptions, NoAdmission, WriteCall};

@@ -1,9 +1,8 @@
 //! `pods/binding`: assigns a pod to a node.
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind, field};
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::StoredObject;
 
 use crate::call::WriteCall;

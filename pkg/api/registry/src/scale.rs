@@ -5,11 +5,10 @@ use std::sync::{Mutex, PoisonError};
 use apimachinery::labels::LabelSelector;
 use apimachinery::managed::{ElementPath, FieldManagers, FieldSet, ManagerEntry};
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use async_trait::async_trait;
 use model::{ScalePaths, VersionedResource};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::call::{AdmissionHook, AdmissionRequest, Operation, WriteCall};
 use crate::errors::check_uid;

@@ -1,11 +1,10 @@
 //! Random objects of any type in the table, for round-trip tests and fuzzers. The same seed produces the same objects.
 
-use apimachinery::tree::json;
 use apimachinery::{quantity, time};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::present::always_present;
 use crate::table::{BaseType, Field, Type, TypeContainer};

@@ -2,8 +2,7 @@
 
 use std::sync::LazyLock;
 
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// A schema of `ObjectMeta`.
 pub static OBJECT_META: LazyLock<Value> = LazyLock::new(|| {

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 
 use apimachinery::patch::ListType;
-use apimachinery::tree::{JsonFields, json};
+use apimachinery::tree::JsonFields;
 use cel::pattern::Pattern;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::table::{
     AdditionalProperties, CelRule, HashableFloat, NameId, SchemaFlags, SchemaId, SchemaNode, SchemaTable, SchemaType,

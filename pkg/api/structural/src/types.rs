@@ -6,9 +6,8 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use apimachinery::patch::ListType;
-use apimachinery::tree::json;
 use cel::{Environment, SizeShape, Type, escape};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::table::{AdditionalProperties, SchemaFlags, SchemaId, SchemaNode, SchemaTable, SchemaType, ValueConstraint};
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use agent::labels::parse_taint;
 use anyhow::ensure;
-use apimachinery::tree::json;
 use clap::CommandFactory as _;
 use client::Client;
 use component_base::durable;
@@ -15,6 +14,7 @@ use config::machine::RemovalAnswers;
 use config::{Cli, config_keys};
 use fleet::{BinaryInfo, ClusterFile, DataFate, Fleet, MachineRemover, StoreIds};
 use futures::future::LocalBoxFuture;
+use serde_json::json;
 
 use crate::machine::removal::MachineRemoval;
 use crate::question::{ask, choose};

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use admin_api::store::format_size;
 use anyhow::{Context as _, ensure};
-use apimachinery::tree::json;
 use config::images::{ImageArguments, ImageCommand};
 use config::store::StoreOutputFormat;
 use cri::{ImageService as _, RemoteRuntime, RuntimeService as _, v1};
@@ -14,7 +13,7 @@ use futures::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use kubelet_images::containerd::ContainerdOptions;
 use kubelet_images::import::command::NodeImageStore;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub fn run(arguments: ImageArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {

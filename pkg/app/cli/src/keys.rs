@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use admin_api::paths::KEYS_PATH;
 use anyhow::{anyhow, bail, ensure};
-use apimachinery::tree::json;
 use client::raw;
 use config::joining::AdminOptions;
 use config::keys::{CertificateCommand, SecretsCommand};
@@ -12,7 +11,7 @@ use config::store::StoreOutputFormat;
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use rotation::{ClusterFinding, Operation, Report, Request, ServerReport};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::restore::format_time;
 use crate::{admin, question};

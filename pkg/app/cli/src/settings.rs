@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail};
-use apimachinery::tree::json;
 use config::SettingsOptions;
 use config::effective::{EffectiveSettings, agreed};
 use config::files::{self, ReadFiles};
 use config::invocation::ServiceInvocation;
 use config::store::StoreOutputFormat;
 use config::unit;
+use serde_json::json;
 
 use crate::next_start;
 

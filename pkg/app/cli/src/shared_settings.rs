@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use admin_api::paths::SETTINGS_PATH;
 use anyhow::{Context as _, anyhow, bail, ensure};
-use apimachinery::tree::json;
 use client::raw;
 use cluster_settings::{SettingEffect, SettingsChange, SettingsReport};
 use config::cluster_wide::RULES;
@@ -12,6 +11,7 @@ use config::joining::AdminOptions;
 use config::settings::{self, SettingsAction};
 use config::store::StoreOutputFormat;
 use futures::future::LocalBoxFuture;
+use serde_json::json;
 
 use crate::local_server::{self, LocalServer};
 use crate::local_service::until;

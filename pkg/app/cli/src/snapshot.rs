@@ -17,7 +17,6 @@ use admin_api::snapshots::{
     DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
 };
 use anyhow::{Context as _, anyhow, bail};
-use apimachinery::tree::json;
 use backup::directory::{self, ListedSnapshot};
 use backup::keeper::snapshot_directory;
 use client::{Client, raw};
@@ -30,7 +29,7 @@ use host::identity::node_name;
 use indicatif::{ProgressBar, ProgressStyle};
 use offsite::Bucket;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::source::{SnapshotSource, name_in, open_bucket};
 use crate::admin;

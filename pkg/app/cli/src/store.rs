@@ -6,12 +6,11 @@ use std::path::Path;
 use admin_api::paths::STORE_PATH;
 use admin_api::store::{StoreReport, format_size};
 use anyhow::bail;
-use apimachinery::tree::json;
 use backup::keeper::snapshot_directory;
 use config::joining::AdminOptions;
 use config::store::{StoreCommand, StoreOutputFormat};
 use futures::future::LocalBoxFuture;
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::VerifiedFile;
 
 use crate::admin;

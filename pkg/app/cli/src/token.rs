@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use apimachinery::tree::json;
 use auth::authn::{bootstrap_token, join_token};
 use client::Api;
 use config::joining::{AdminOptions, TokenCommand, TokenCreate};
@@ -17,7 +16,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams};
 use membership::former_tokens;
 use pki::JoinToken;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::admin::connect;
 

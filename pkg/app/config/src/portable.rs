@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use apimachinery::tree::json;
 use clap::CommandFactory as _;
+use serde_json::json;
 
 use crate::Cli;
 use crate::effective::EffectiveSettings;

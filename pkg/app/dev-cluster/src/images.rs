@@ -5,11 +5,10 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use apimachinery::image::stored_name;
-use apimachinery::tree::json;
 use client::Client;
 use futures::future::LocalBoxFuture;
 use futures::future::try_join_all;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::control::{self, IMPORT_LIMIT, NodeRequest};
 use crate::record::{DevCluster, DevNode};

@@ -6,9 +6,8 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use apimachinery::tree::json;
 use component_base::durable;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::{caller, record};
 

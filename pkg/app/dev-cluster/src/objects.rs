@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use apimachinery::tree::json;
 use client::{Api, Client, raw};
 use component_base::backoff::Backoff;
 use component_helpers::nodes::CONTROL_PLANE;
@@ -12,7 +11,7 @@ use dev_description::{Manifest, NodeDescription};
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Taint};
 use kube::api::{Patch, PatchParams};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::record::DevNode;
 

@@ -10,7 +10,6 @@ mod tests;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use apimachinery::tree::json;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, Request, State};
@@ -19,6 +18,7 @@ use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use component_base::http::{Handler, serve_all};
 use futures::FutureExt as _;
+use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_util::io::ReaderStream;
 

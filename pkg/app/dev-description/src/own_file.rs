@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
-use apimachinery::tree::json;
 use clap::ValueEnum as _;
 use config::dev::{AGENTS_MAX, DevDriver, HostMount, PortMapping, PortRange, SERVERS_MAX, parse_name};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::description::{ClusterDescription, NodeDescription, NodeRole};
 use crate::field::{FileField, parse_yaml};

@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use admin_api::problem::Problem;
 use admin_api::servers::{ServerList, ServerMember};
 use admin_api::store::StoreReport;
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use apiserver::ClusterAdminApi;
 use async_trait::async_trait;
@@ -20,7 +19,7 @@ use membership::{Error, Members};
 use registry::Registry;
 use rotation::Rotations;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::{Member, Storage};
 
 use crate::context::ServerContext;

@@ -7,7 +7,6 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use apimachinery::tree::json;
 use async_trait::async_trait;
 use backup::lineage::Lineage;
 use client::{Api, Client};
@@ -15,6 +14,7 @@ use component_base::durable;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
+use serde_json::json;
 use storage::Storage;
 use volume_api::job::JobError;
 use volume_api::keys;

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use apiserver::KubeletDialer;
 use client::{Api, Client, Recorder};
 use component_base::Shutdown;
@@ -16,7 +15,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
 use node_conditions::{CheckResult, ConditionUpdate};
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::Storage;
 use tokio::time::timeout;
 use tunnel::machine::{ConnectedMachine, MachineState};

@@ -101,7 +101,7 @@ async fn label_role(client: Client, informers: Informers, name: String, lacks_ga
         let Some(node) = change.new else { continue };
         for (label, is_wanted) in [(gateway::ABSENCE_LABEL, lacks_gateway), (CONTROL_PLANE_LABEL, true)] {
             if node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label)) != is_wanted {
-                let patch = apimachinery::tree::json!({"metadata": {"labels": {label: is_wanted.then_some("true")}}});
+                let patch = serde_json::json!({"metadata": {"labels": {label: is_wanted.then_some("true")}}});
                 nodes.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
             }
         }

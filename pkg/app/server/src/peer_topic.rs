@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::tree::json;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::json;
 use storage::{Answerer, Member, Storage};
 
 #[derive(Debug, thiserror::Error)]

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use apimachinery::tree::json;
 use client::{Api, Informers, WatchScope};
 use failover::suspicion::{REPORT, report, report_of};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
 use reachability::SilentNodes;
+use serde_json::json;
 
 /// Short, because spare pods wait for the report.
 const RETRY: Duration = Duration::from_millis(500);

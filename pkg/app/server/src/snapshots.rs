@@ -6,7 +6,6 @@ use std::time::Duration;
 use admin_api::snapshots::{
     BackupCheck, DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
 };
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use apiserver::snapshots::{Saving as Progress, SnapshotService};
 use async_trait::async_trait;
@@ -17,6 +16,7 @@ use config::ServerOptions;
 use futures::{StreamExt as _, stream};
 use offsite::{OffsiteTarget, VolumeFolder};
 use parking_lot::Mutex;
+use serde_json::json;
 use storage::Storage;
 use volume_relay::BackupPlace;
 

@@ -1,14 +1,7 @@
 //! Short functions to read and fill object trees.
 
-mod literal;
-
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-
-#[doc(hidden)]
-pub use self::literal::{Literal, ToValue};
-#[doc(inline)]
-pub use crate::json_literal as json;
 
 /// Reads a tree as a type, by way of its text, so that the binary needs only one parser for each type.
 pub fn typed<T: DeserializeOwned>(tree: &Value) -> serde_json::Result<T> {

@@ -2,7 +2,6 @@
 //!
 //! It must not know the checks. Start reading at [`ConditionUpdate`].
 
-use apimachinery::tree::json;
 use client::{Api, Client, EventType, ObjectReference, Recorder};
 use failover::node_faults::{
     CHECK_NOT_RUN, CHECK_OFF, DNS_UNAVAILABLE, DUPLICATE_MACHINE, KUBELET_UNREACHABLE, POD_NETWORK_UNREACHABLE,
@@ -11,7 +10,7 @@ use failover::node_faults::{
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The subject of an Event about a node. As in Kubernetes' kubelet, the name stands in for the UID.
 pub fn reference(name: &str) -> ObjectReference {

@@ -1,6 +1,5 @@
-use apimachinery::tree::json;
 use k8s_openapi::api::core::v1::PodSpec;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::Requirement::{Limits, Requests};
 use crate::priority::{SYSTEM_CLUSTER_CRITICAL, SYSTEM_NODE_CRITICAL, is_critical, is_node_critical};

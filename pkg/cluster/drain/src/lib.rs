@@ -7,10 +7,9 @@ mod plan;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use client::{Client, raw};
 use futures::future::BoxFuture;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::plan::{DrainPlan, NodeFacts, PodFacts, PodStep};

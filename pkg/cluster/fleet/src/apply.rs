@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use admin_api::status::ClusterStatus;
-use apimachinery::tree::json;
 use futures::future::LocalBoxFuture;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::api::ClusterApi;
 use crate::facts::{CHANGING, JOINING};

@@ -1,9 +1,8 @@
 //! Nodes in the API: their readiness, and their labels and taints from the file.
 
-use apimachinery::tree::json;
 use failover::node_faults::{self, NewPods};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::Error;
 use crate::api::ClusterApi;

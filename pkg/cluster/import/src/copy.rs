@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use client::Api;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 use volume_binding::SELECTED_NODE;
 
 use crate::cluster::{Awaited, ClusterApi, describe, member, wait_for};

@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, HashSet};
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use k8s_openapi::ByteString;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::{ClusterApi, describe, member};
 use crate::difference::digest;

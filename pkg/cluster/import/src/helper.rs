@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use client::Api;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::{Awaited, ClusterApi, wait_for};
 use crate::error::ImportError;

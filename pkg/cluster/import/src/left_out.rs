@@ -3,8 +3,8 @@
 //! It goes by the names of fields and not by their places, because custom kinds use the same names.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::{json, text};
-use serde_json::Value;
+use apimachinery::tree::text;
+use serde_json::{Value, json};
 
 use crate::cluster::describe;
 use crate::inventory::Inventory;

@@ -2,8 +2,7 @@
 //! would end in a conflict with the import.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::ClusterApi;
 use crate::error::ImportError;

@@ -7,8 +7,8 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::{json, text};
-use serde_json::Value;
+use apimachinery::tree::text;
+use serde_json::{Value, json};
 
 use crate::cluster::{Awaited, ClusterApi, describe, member, wait_for};
 use crate::error::{ImportError, ImportProgress, Reporter};

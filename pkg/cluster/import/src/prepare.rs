@@ -1,9 +1,8 @@
 //! The form in which an object of the old cluster arrives in the new one.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use client::ObjectKey;
-use serde_json::Value;
+use serde_json::{Value, json};
 use volume_api::volume::HOSTNAME;
 use volume_binding::{PROVISIONER, PROVISIONER_BETA, SELECTED_NODE};
 

@@ -1,8 +1,7 @@
 //! The stopped form of a workload, and the way back from it. An annotation on the object keeps its former values.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::selection::annotation;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::{items, json, text};
+use apimachinery::tree::{items, text};
 use client::ObjectKey;
-use serde_json::Value;
+use serde_json::{Value, json};
 use volume_api::volume::{HOSTNAME, NODE};
 use volume_binding::{LOCAL_PATH, PROVISIONED_BY};
 

@@ -179,7 +179,7 @@ async fn stop_more(
     // All operators are gone now. Each makes its pods again when it starts.
     let users: Vec<_> = targets.running_pods().filter(|pod| targets.uses_claim(pod)).collect();
     for pod in users.iter().filter(|pod| is_of_operator(pod) && !pod.is_deleting()) {
-        let options = apimachinery::tree::json!({"preconditions": {"uid": pod.uid()}});
+        let options = serde_json::json!({"preconditions": {"uid": pod.uid()}});
         match cluster.send("DELETE", &ResourceType::built_in("v1", "pods").path(pod), &options).await {
             Err(error) if !matches!(error.code(), Some(404 | 409)) => return Err(error),
             _ => {}

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::paths::CONFIG_PATH;
-use apimachinery::tree::json;
 use client::{Api, Client, Informers, WatchScope, raw};
 use component_base::Shutdown;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
 use pki::TlsIdentity;
+use serde_json::json;
 
 use crate::admission::NodeAdmission;
 use crate::credentials::NodeCredentials;

@@ -1,9 +1,9 @@
 //! Ends the unfinished recoveries of a namespace where they are, and lets their workloads start.
 
-use apimachinery::tree::json;
 use client::{Api, Cached as _};
 use futures::future::LocalBoxFuture;
 use kube::api::{ListParams, Patch, PatchParams};
+use serde_json::json;
 use volume_api::volume_operation::VolumeOperation;
 
 use crate::context::{RecoveryContext, RunningCluster};

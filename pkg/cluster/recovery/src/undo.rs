@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use backup_coverage::unfinished::NAMESPACE_MARK;
 use backup_coverage::{CoverageGap, RunningWorkload};
 use export::Omission;
 use futures::future::LocalBoxFuture;
 use import::ResourceType;
 use jiff::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::DataSource;
 

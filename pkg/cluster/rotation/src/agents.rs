@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use apimachinery::tree::json;
 use client::{Api, Client, Informers, WatchScope};
 use component_base::Shutdown;
 use join::protocol::{KEYS_KNOWN, KEYS_WANTED};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
+use serde_json::json;
 use tokio::time::Instant;
 
 /// How long to wait for the next agent to follow. A change of the controllers' leader fits in.

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use apimachinery::tree::json;
 use auth::authn::join_token;
 use bytes::Bytes;
 use component_base::task::spawn_blocking;
@@ -15,7 +14,7 @@ use pki::renewal::ServerCertificates;
 use pki::{CaRole, JoinToken, KeySet, Pki};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::{Member, Storage};
 
 use crate::inspection::ServerInspection;

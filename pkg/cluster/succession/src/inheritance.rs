@@ -1,10 +1,9 @@
 //! The labels and taints that a node passes on to the one that replaces it.
 
-use apimachinery::tree::json;
 use client::{Api, Cached as _, Client};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Kubernetes and Coracle describe the machine and its state with the keys of these domains.
 const SYSTEM_DOMAINS: [&str; 4] = ["kubernetes.io", "k8s.io", "coracle.io", "coracle.dev"];

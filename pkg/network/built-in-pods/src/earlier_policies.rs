@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apimachinery::labels::LabelSelector;
-use apimachinery::tree::json;
 use client::{Cached as _, Client, EventType, Informers, ObjectKey, Recorder, WatchScope, raw};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::DNS_PORT;

@@ -5,13 +5,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use apimachinery::tree::json;
 use client::{Client, Informers, ObjectKey, Recorder, WatchScope, raw};
 use component_helpers::meta::ObjectMeta;
 use component_helpers::nodes::CONTROL_PLANE;
 use futures::future::BoxFuture;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 
 use crate::earlier_policies::EarlierPolicies;

@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use apimachinery::tree::json;
 use client::{Client, Informer, Informers, WatchScope, raw};
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use component_helpers::services::EndpointSlice;
 use families::{Family, HasFamily as _};
 use gateway_proxy::types::Service;
 use gateway_proxy::{HTTP_PORT, HTTPS_PORT};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::writes::{RETRY, StatusWrites};

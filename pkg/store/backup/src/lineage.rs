@@ -7,10 +7,10 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use apimachinery::tree::json;
 use futures::{FutureExt as _, StreamExt as _};
 use mvcc::{Operation, SnapshotBuilder, Transaction};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use storage::{NewObject, SelectorAttributes, Storage, UpdateChange, UpdateError};
 
 use crate::Error;

@@ -4,11 +4,10 @@
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt;
-use apimachinery::tree::json;
 use apimachinery::{ApiResult, GroupResource};
 use pod_rules::references::{PodReference, ReferenceField, ReferenceKind, pod_references};
 use rand::Rng;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{MIRROR_ANNOTATION, list_mut, map_mut};
 use crate::{Attributes, ObjectReader, Operation, Plugin};

@@ -3,8 +3,7 @@
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::list_mut;
 use crate::{Attributes, Operation, Plugin};

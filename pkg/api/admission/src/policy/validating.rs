@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::status::{StatusCause, StatusDetails};
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use async_trait::async_trait;
 use cel::{CompileError, CostBudget, EvalError, Program, Type, Variables};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::KindResolver;
 use super::active::{ActivePolicies, PolicyConfigError, PolicyInvocation, given};

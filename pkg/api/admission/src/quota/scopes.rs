@@ -1,9 +1,8 @@
 //! Which objects a quota counts.
 
 use apimachinery::meta::ObjectExt;
-use apimachinery::tree::json;
 use pod_rules::{PodResources, QosClass};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::usage::counts;
 use crate::resources::amounts;

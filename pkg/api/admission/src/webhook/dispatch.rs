@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use async_trait::async_trait;
 use futures::future::join_all;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::WebhookCaller;
 use super::answer::{self, SentReview, WebhookResponse};

@@ -1,10 +1,9 @@
 //! Common parts of webhooks, policies and bindings: rules that match requests, and match conditions.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_path_segment_name, is_qualified_name};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::expressions;
 use crate::check;

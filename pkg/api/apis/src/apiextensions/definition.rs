@@ -2,11 +2,10 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::time::now_rfc3339;
-use apimachinery::tree::json;
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_subdomain};
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::version;
 use crate::admissionregistration::client_config;
@@ -68,7 +67,7 @@ fn default(definition: &mut Object) {
         version.default_value("served", || false.into());
         version.default_value("storage", || false.into());
     });
-    spec.default_value("conversion", || apimachinery::tree::json!({ "strategy": "None" }));
+    spec.default_value("conversion", || serde_json::json!({ "strategy": "None" }));
     let conversion = spec.sub_or_new("conversion");
     let service = conversion.sub("webhook").and_then(|w| w.sub("clientConfig")).and_then(|c| c.sub("service"));
     if let Some(service) = service {

@@ -1,10 +1,9 @@
 //! APIServices.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_subdomain, is_valid_port_num};
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cells::age;
 use crate::check;

@@ -76,7 +76,7 @@ fn set_template_generation(set: &mut Object, generation: i64) {
 }
 
 fn prepare_for_create(set: &mut Object) {
-    let status = apimachinery::tree::json!({
+    let status = serde_json::json!({
         "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0,
     });
     apimachinery::meta::object_mut(set).insert("status".to_owned(), status);

@@ -131,7 +131,7 @@ fn not_decremented(errors: &mut ErrorList, new: &Value, old: &Value, field: &str
 
 /// Clears `status` at creation.
 fn empty_status(object: &mut Object) {
-    object_mut(object).insert("status".to_owned(), apimachinery::tree::json!({}));
+    object_mut(object).insert("status".to_owned(), serde_json::json!({}));
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub const ROW: ResourceRow = ResourceRow {
     strategy: KindFunctions {
         default,
         prepare_for_create: |o| {
-            let status = apimachinery::tree::json!({ "replicas": 0, "availableReplicas": 0 });
+            let status = serde_json::json!({ "replicas": 0, "availableReplicas": 0 });
             apimachinery::meta::object_mut(o).insert("status".to_owned(), status);
         },
         validate: validate_new,
@@ -134,7 +134,7 @@ fn with_claims(spec: &Value) -> Value {
         volumes.retain(|volume| !names.contains(volume.field("name")));
         let claims = names
             .into_iter()
-            .map(|name| apimachinery::tree::json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }));
+            .map(|name| serde_json::json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }));
         volumes.extend(claims);
     }
     template

@@ -1,9 +1,8 @@
 //! Conversion between `autoscaling/v1` and `v2`. The older version only has a field for the CPU target; everything else
 //! is stored in annotations.
 
-use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::strategy::set_api_version;
 use crate::tree::{FillFields, JsonFields};

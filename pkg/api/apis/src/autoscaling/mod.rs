@@ -4,9 +4,8 @@
 mod convert;
 mod validate;
 
-use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::cells::age;
 use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};

@@ -53,7 +53,7 @@ fn default(cronjob: &mut Object) {
     spec.default_value("successfulJobsHistoryLimit", || 3.into());
     spec.default_value("failedJobsHistoryLimit", || 1.into());
     let template = spec.sub_or_new("jobTemplate");
-    template.default_value("metadata", || apimachinery::tree::json!({}));
+    template.default_value("metadata", || serde_json::json!({}));
     workload::default_template(template.sub_or_new("spec"));
 }
 

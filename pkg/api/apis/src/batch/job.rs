@@ -2,10 +2,9 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::labels::LabelSelector;
-use apimachinery::tree::json;
 use apimachinery::validation::is_dns1123_label;
 use apimachinery::{Object, duration::human_duration, meta::ObjectExt, meta::object_mut};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{job_spec, job_status, job_update};
 use crate::cells::age;

@@ -1,12 +1,11 @@
 //! CertificateSigningRequests.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::repeats;
 use apimachinery::{Object, UserInfo, duration::human_duration, meta::ObjectExt, meta::object_mut};
 use base64::Engine;
 use pki::inspect::{certificate_facts, pem_blocks};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::GROUP;
 use crate::cells::age;

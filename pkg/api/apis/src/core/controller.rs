@@ -90,7 +90,7 @@ pub fn replicas_text(object: &Object) -> String {
 
 /// `status.replicas` is always present.
 pub fn zero_replicas(object: &mut Object) {
-    object_mut(object).insert("status".to_owned(), apimachinery::tree::json!({ "replicas": 0 }));
+    object_mut(object).insert("status".to_owned(), serde_json::json!({ "replicas": 0 }));
 }
 
 fn default(object: &mut Object) {

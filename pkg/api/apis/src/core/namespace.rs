@@ -1,10 +1,9 @@
 //! Namespaces, which have a label with their name and are finalized by the namespace controller.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::is_qualified_name;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cells::age;
 use crate::resource::{KindFunctions, ResourceRow, Subresource, SubresourceUpdate, TableColumn, Verbs};

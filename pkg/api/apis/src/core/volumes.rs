@@ -1,8 +1,7 @@
 //! PersistentVolumes and PersistentVolumeClaims.
 
-use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{claim_update, volume};
 use crate::cells::age;

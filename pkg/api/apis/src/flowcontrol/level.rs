@@ -1,9 +1,8 @@
 //! PriorityLevelConfigurations.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{conditions, row};
 use crate::cells::age;

@@ -1,10 +1,9 @@
 //! FlowSchemas.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{conditions, row};
 use crate::cells::age;

@@ -29,7 +29,7 @@ pub const ROW: ResourceRow = ResourceRow {
     subresources: &[Subresource::STATUS],
     strategy: KindFunctions {
         prepare_for_create: |o| {
-            let status = apimachinery::tree::json!({ "loadBalancer": {} });
+            let status = serde_json::json!({ "loadBalancer": {} });
             apimachinery::meta::object_mut(o).insert("status".to_owned(), status);
         },
         validate: |o| {

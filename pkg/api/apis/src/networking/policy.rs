@@ -1,9 +1,8 @@
 //! NetworkPolicies.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::GROUP;
 use crate::addresses::{cidr_warning, legacy_cidr, sloppy_cidr};

@@ -2,8 +2,7 @@
 //! mark of mirror pods, and the deletion cost.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{CONTAINER_LISTS, affinity, security};
 use crate::check;

@@ -1,7 +1,6 @@
 //! Defaults of pod specs, for all kinds with a pod template. `core::pod` has those that only apply to Pods.
 
-use apimachinery::tree::json;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::CONTAINER_LISTS;
 use crate::quantity::{canonical_list, canonical_quantity};

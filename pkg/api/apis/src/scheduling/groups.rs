@@ -2,11 +2,10 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::meta::object_mut;
-use apimachinery::tree::json;
 use apimachinery::validation::repeats;
 use apimachinery::{Object, meta::ObjectExt};
 use model::Subresource;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cells::age;
 use crate::check;

@@ -1,11 +1,10 @@
 //! CSIDrivers, CSINodes and CSIStorageCapacities.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::is_qualified_name;
 use apimachinery::validation::repeats;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::GROUP;
 use crate::cells::age;

@@ -4,14 +4,13 @@ use std::borrow::Cow;
 
 use admission::{ServedEndpoint, VersionConverter};
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupVersion, GroupVersionKind, GroupVersionResource};
 use apis::resource::ResourceRow;
 use async_trait::async_trait;
 use model::{Resource, ServedVersion};
 use registry::{AdmissionRequest, DeletionPropagation, Operation};
 use schema::Type;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::resource::not_registered;
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use apimachinery::tree::json;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use http::HeaderValue;
 use model::{Resource, ResourceCatalogue, ServedVersion, Subresource};
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 /// The group version of the aggregated form. Upstream dropped `v2beta1` in 1.33.

@@ -6,7 +6,6 @@ use std::io::{Read as _, Write as _};
 use std::sync::{Arc, LazyLock};
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use apis::openapi::{OpenApiDocument, gnostic};
 use arc_swap::ArcSwapOption;
@@ -16,7 +15,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use model::ResourceCatalogue;
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 use structural::openapi::{self, SharedOpenApiParts};
 

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use apimachinery::ApiResult;
-use apimachinery::tree::json;
 use futures::{FutureExt as _, StreamExt as _};
 use model::Resource;
 use registry::{ObjectChange, StoredObject};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::writer::{LoopbackWriter, Pending, all, unless_gone};
 use crate::catalogue::aggregation::{CUSTOM_GROUP_PRIORITY, group_priority, version_priority};

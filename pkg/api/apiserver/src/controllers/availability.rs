@@ -10,13 +10,12 @@ use std::time::Duration;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use registry::{ObjectChange, Watch, WatchEvent, WriteCall, set_condition};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::api_services::{self, GROUP, PLURAL};

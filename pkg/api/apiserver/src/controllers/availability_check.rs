@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use bytes::Bytes;
 use http::header::{ACCEPT, ETAG, IF_NONE_MATCH};
 use http::{HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::catalogue::aggregation::{AggregatedOpenApiSpec, RemoteApi, document_key, resources_of};

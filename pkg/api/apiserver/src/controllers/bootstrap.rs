@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use pod_rules::priority::{SYSTEM_CLUSTER_CRITICAL, SYSTEM_NODE_CRITICAL};
 use registry::{ObjectChange, WriteCall};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::endpoints::{self, SERVICE};
 use super::writer::{LoopbackWriter, Pending, all};

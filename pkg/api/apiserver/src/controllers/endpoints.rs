@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use futures::StreamExt as _;
 use registry::{DeleteOptions, SelectionPredicate, WatchQuery};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::writer::LoopbackWriter;

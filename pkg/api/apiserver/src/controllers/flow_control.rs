@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::tree::json;
 use component_base::task::supervise;
 use fairness::defaults::{self, AUTO_UPDATE, GROUP, MANDATORY};
 use futures::stream::select;
 use futures::{FutureExt as _, StreamExt as _};
 use registry::{DeleteOptions, ObjectChange, Registry, WatchQuery, WriteCall, set_condition};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::writer::{self, LoopbackWriter, Pending};
 use crate::state::ServerState;

@@ -3,12 +3,11 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderValue, StatusCode};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::catalogue::aggregation;
 use crate::catalogue::discovery::{AGGREGATED, AggregatedDiscovery};

@@ -4,13 +4,13 @@
 use std::net::IpAddr;
 
 use admin_api::paths::{TUNNEL_MACHINES_PATH, TUNNEL_PATH, TUNNEL_STREAM_PATH};
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderValue, Method, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use pki::CertificateDer;
+use serde_json::json;
 use tunnel::{PROTOCOL, TunnelOwner};
 
 use crate::http::body::ResponseBody;

@@ -5,11 +5,10 @@ use std::sync::{Arc, OnceLock};
 
 use admission::webhook::WebhookCaller as _;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use apimachinery::{GroupVersion, Object};
 use component_base::task::spawn;
 use customresources::{ConversionError, WebhookConverter};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
 use super::OutboundClient;

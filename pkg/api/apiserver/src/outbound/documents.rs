@@ -1,11 +1,11 @@
 //! Fetches documents that token issuers publish.
 
-use apimachinery::tree::json;
 use async_trait::async_trait;
 use auth::oidc::{FetchError, IssuerDocumentFetcher};
 use http::Request;
 use http::header::{ACCEPT, LOCATION, USER_AGENT};
 use http_body_util::{BodyExt as _, Empty, Limited};
+use serde_json::json;
 
 use super::{HttpsDestination, OutboundClient, ServerTrust, go_text};
 

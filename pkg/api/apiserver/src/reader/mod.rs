@@ -8,7 +8,6 @@ use admission::{AccessDecision, AccessRequest};
 use apimachinery::compact::{JsonCursor, unescape};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::time::parse_seconds;
-use apimachinery::tree::json;
 use apimachinery::{ApiResult, GroupResource, UserInfo};
 use async_trait::async_trait;
 use auth::RequestAttributes;
@@ -19,7 +18,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use component_base::task::spawn;
 use registry::Registry;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::cache::AdmissionCache;
 use crate::controllers::LoopbackWriter;

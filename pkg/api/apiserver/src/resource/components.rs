@@ -4,12 +4,11 @@
 //! checked directly.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use registry::VersionedResource;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{list, render};
 use crate::http::respond::Response;

@@ -1,11 +1,10 @@
 //! Lists. If no conversion is necessary, the stored bytes are joined while they are sent.
 
 use apimachinery::ApiResult;
-use apimachinery::tree::json;
 use bytes::Bytes;
 use http::StatusCode;
 use registry::{ListError, ListPage, VersionedResource};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::partial::partial;
 use super::render::{self, api_version, needed_tree};

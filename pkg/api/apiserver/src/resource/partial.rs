@@ -2,8 +2,7 @@
 
 use apimachinery::ApiError;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::http::negotiate::MetaVersion;
 

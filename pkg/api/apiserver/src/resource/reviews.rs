@@ -1,13 +1,12 @@
 //! Token and access reviews, which are answered and not stored.
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, UserInfo};
 use auth::authz::{ReviewedAccess, access_of_review};
 use auth::rbac::rules_of_review;
 use http::StatusCode;
 use registry::VersionedResource;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{decode, render, subresource};
 use crate::http::body::RequestBody;

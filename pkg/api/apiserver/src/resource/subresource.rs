@@ -3,11 +3,11 @@
 use apimachinery::annotate::AuditAnnotator as _;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::PatchType;
-use apimachinery::tree::{FillFields as _, json};
+use apimachinery::tree::FillFields as _;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use http::StatusCode;
 use registry::{ApplyRequest, ObjectChange, ReplacementObject, VersionedResource, WriteCall};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{decode, get, options, patch, reach_version, render, table, write};
 use crate::http::body::RequestBody;
@@ -127,7 +127,7 @@ async fn token(context: &RequestContext<'_>, found: VersionedResource<'_>, body:
     let call = context.call(found, "token")?;
     let spec = apimachinery::meta::object_mut(&mut object["spec"]);
     spec.default_value("expirationSeconds", || auth::token::DEFAULT_EXPIRATION_SECONDS.into());
-    object["status"] = apimachinery::tree::json!({ "token": "", "expirationTimestamp": null });
+    object["status"] = serde_json::json!({ "token": "", "expirationTimestamp": null });
     object.metadata_mut().entry("namespace").or_insert(call.namespace.into());
     registry.own_unstored(&call, &kind, &mut object);
     let review = call.review_as(registry::Operation::Create, kind.clone());

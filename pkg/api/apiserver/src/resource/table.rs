@@ -2,11 +2,10 @@
 
 use apimachinery::compact::{FieldProjection, JsonCursor};
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, field};
 use model::TableColumn;
 use registry::{StoredObject, VersionedResource};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::partial::{malformed, partial, put_partial};
 use super::splice;

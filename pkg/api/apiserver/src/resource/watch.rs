@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::task::{Context as Poller, Poll, Waker};
 use std::time::Duration;
 
-use apimachinery::tree::json;
 use apimachinery::watch::EventType;
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
@@ -16,7 +15,7 @@ use rand::Rng as _;
 use registry::{StoredObject, VersionedResource, WatchEvent};
 use schema::Type;
 use schema::protobuf::{self, ProtobufEnvelope, WatchFrame};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 

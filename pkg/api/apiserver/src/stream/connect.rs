@@ -1,10 +1,9 @@
 //! Admission of connections, whose options it sees as an object.
 
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupVersionKind};
 use model::Subresource;
 use registry::{AdmissionRequest, Operation, VersionedResource};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::state::RequestContext;
 

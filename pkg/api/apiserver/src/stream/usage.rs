@@ -3,12 +3,11 @@
 //! The API behaves like one of another server, so an installed metrics-server takes its place with its APIService.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupResource, duration};
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use registry::{ListError, ListQuery, SelectionPredicate, StoredObject};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::catalogue::aggregation::USAGE_RESOURCES;
 use crate::http::respond::{self, Response};

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use apimachinery::UserInfo;
 use apimachinery::fields::escape;
 use apimachinery::meta::ObjectExt;
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Authorizer, Decision};
 use crate::RequestAttributes;

@@ -10,8 +10,7 @@ mod namespaced;
 mod roles;
 mod table;
 
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 use table::{BindingRow, RoleRow, object, rules};
 
 use crate::rbac::RbacRule;

@@ -1,7 +1,6 @@
 //! The format of the tables, and their conversion to objects.
 
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// `(verbs, groups, resources, names)`, each comma-separated without spaces. An empty group is the core group, and
 /// empty names mean all. With `URLS` as groups, resources are paths.

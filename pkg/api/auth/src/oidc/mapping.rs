@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use apimachinery::UserInfo;
-use apimachinery::tree::json;
 use cel::{CostBudget, Value as CelValue};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::claims::{self, ClaimError, Claims};
 use super::configuration::JwtAuthenticator;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::is_domain_prefixed_path;
 use pki::inspect::{certificate_facts, pem_blocks};
+use serde_json::json;
 
 use super::configuration::{
     AnonymousConfig, AuthenticationConfiguration, ClaimMappings, ClaimOrExpression, ClaimValidationRule, IssuerConfig,

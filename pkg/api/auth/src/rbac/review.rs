@@ -1,8 +1,7 @@
 //! SelfSubjectRulesReview: lists the rules that apply to a user.
 
 use apimachinery::UserInfo;
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::RbacAuthorizer;
 

@@ -1,10 +1,9 @@
 //! The documents that others need to verify our tokens: `/openid/v1/jwks` and `/.well-known/openid-configuration`.
 
-use apimachinery::tree::json;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pki::Algorithm;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::jwt::VerifyingKey;
 

@@ -2,9 +2,8 @@
 
 use apimachinery::field::{Error, Path};
 use apimachinery::meta::ObjectExt;
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::claims::{ObjectRef, TokenBinding};
 use super::issuer::{TokenIssuer, TokenSpec};

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use families::HasFamily as _;
 use futures::future::BoxFuture;
 use model::Resource;
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::{CompanionWrite, NewObject, Storage, StorageError, StoredObject, UpdateChange};
 
 use crate::errors::from_storage;

@@ -2,8 +2,7 @@
 
 use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::Registry;
 use crate::call::{NoAdmission, WriteCall};

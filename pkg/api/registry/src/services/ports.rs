@@ -13,8 +13,8 @@ use std::sync::{Mutex, PoisonError};
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use futures::future::BoxFuture;
+use serde_json::json;
 use storage::{CompanionWrite, NewObject, SelectorAttributes, Storage, StoredObject, UpdateChange};
 
 use super::fields::held_ports;

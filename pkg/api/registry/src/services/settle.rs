@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use apis::addresses::sloppy_ip;
 use families::Family;
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::CompanionWrite;
 
 use super::fields::{

@@ -12,8 +12,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use apimachinery::tree::{JsonFields, json};
-use serde_json::{Map, Value};
+use apimachinery::tree::JsonFields;
+use serde_json::{Map, Value, json};
 
 use schemas::OpenApiVersion;
 

@@ -1,7 +1,7 @@
 //! The requests that a custom kind supports.
 
-use apimachinery::tree::{JsonFields, json};
-use serde_json::{Map, Value};
+use apimachinery::tree::JsonFields;
+use serde_json::{Map, Value, json};
 
 use super::schemas::OpenApiVersion;
 use super::{META, PublishedKind, SharedOpenApiParts};

@@ -1,7 +1,7 @@
 //! Schemas in published form.
 
-use apimachinery::tree::{JsonFields, json};
-use serde_json::{Map, Value};
+use apimachinery::tree::JsonFields;
+use serde_json::{Map, Value, json};
 
 use super::{SharedOpenApiParts, v2_form};
 use crate::prune::make_whole;

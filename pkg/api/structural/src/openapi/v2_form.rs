@@ -1,7 +1,6 @@
 //! Converts v3 documents to v2: references have another prefix, and bodies are parameters.
 
-use apimachinery::tree::json;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// Adjusts references, and replaces a single `allOf` with the reference itself.
 pub fn of_schema(value: Value) -> Value {

@@ -1,13 +1,13 @@
 //! `coracle backup ls`: the snapshots, and the versions of each claim.
 
 use anyhow::bail;
-use apimachinery::tree::json;
 use backup::directory::ListedSnapshot;
 use config::backups::BackupListOptions;
 use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
 use indicatif::HumanBytes;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::admin;
 use crate::output::print_table;

@@ -6,10 +6,10 @@ mod suggestions;
 
 use std::ffi::OsString;
 
-use apimachinery::tree::json;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use config::Cli;
 use config::store::StoreOutputFormat;
+use serde_json::json;
 
 /// Exits for `--help` and for wrong flags.
 pub fn parse(arguments: &[OsString], version: &'static str) -> Cli {

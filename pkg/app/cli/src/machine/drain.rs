@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use apimachinery::tree::json;
 use client::{Api, Client};
 use drain::DrainError;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
+use serde_json::json;
 
 use crate::volume::cluster::explain;
 

@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use apimachinery::tree::json;
 use config::store::StoreOutputFormat;
+use serde_json::json;
 use volume_api::inventory::DataRole;
 use volume_api::location::{COPIES, SET_ASIDE, STAMPS};
 use volume_copy::holdings;

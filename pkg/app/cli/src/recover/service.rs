@@ -5,7 +5,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use apimachinery::tree::json;
 use backup::{mounted, rehearsal};
 use component_base::durable;
 use config::config_file::drop_in_directory;
@@ -13,7 +12,7 @@ use config::invocation::ServiceInvocation;
 use config::{files, unit};
 use recovery::RunningCluster;
 use recovery::effects::machines::OwnServer;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::request::RecoveryRequest;
 use crate::local_service::LocalService;

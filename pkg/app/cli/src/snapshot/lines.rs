@@ -1,10 +1,9 @@
 //! `coracle snapshot lines` and `coracle snapshot choose`.
 
-use apimachinery::tree::json;
 use config::snapshots::ListFormat;
 use offsite::Bucket;
 use offsite::lines::{BackupLine, BackupLines, LineId};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub async fn list(bucket: &Bucket, output: ListFormat) -> anyhow::Result<()> {
     let survey = bucket.survey().await?;

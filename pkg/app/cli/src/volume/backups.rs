@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use apimachinery::tree::json;
 use backup::keeper::snapshot_directory;
 use client::{Api, Client, ObjectKey, raw};
 use component_base::task::spawn_blocking;
@@ -15,6 +14,7 @@ use join::protocol::ClusterInfoResponse;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PostParams;
 use offsite::RecoveryKey;
+use serde_json::json;
 use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::files::RepositoryName;
 use volume_api::keys;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use apimachinery::tree::json;
 use client::{Api, Cached as _, ObjectKey};
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use kube::api::{Patch, PatchParams};
+use serde_json::json;
 use volume_api::catalogue::BackupListing;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationSpec, OperationStep, VolumeOperation};

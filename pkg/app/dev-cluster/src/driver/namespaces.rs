@@ -6,12 +6,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use apimachinery::tree::json;
 use component_base::cleanup::remove_tree;
 use config::dev::{HostMount, NodeAction};
 use futures::future::join_all;
 use rustix::process::Pid;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::host_network::{self, RUN_DIRECTORY};

@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use apimachinery::tree::json;
 use client::{Client, raw};
 use component_base::backoff::Backoff;
 use component_base::durable;
 use futures::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::record::{self, DevCluster};
 

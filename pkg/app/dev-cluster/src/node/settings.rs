@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use apimachinery::text::{read_settings, yaml_as_text, yaml_fault};
-use apimachinery::tree::json;
 use component_base::durable;
 use config::effective::EffectiveSettings;
 use config::invocation::ServiceInvocation;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::network;
 use crate::driver::root_fs::{CONFIG_VARIABLE, DATA_DIR, GENERATED, PATH};

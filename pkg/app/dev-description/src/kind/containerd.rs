@@ -1,7 +1,7 @@
 //! Splits patches of containerd's configuration. Mirrors and logins go to `registries.yaml`, because containerd refuses
 //! them beside the directory of hosts that Coracle uses. The rest becomes a drop-in.
 
-use apimachinery::tree::json;
+use serde_json::json;
 use toml::{Table, Value};
 
 use crate::field::{FileField, parse_yaml};

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
-use apimachinery::tree::json;
 use cluster_settings::plan::{CheckAnswer, OwnSettings, Proposal};
 use cluster_settings::{Refusal, ServerSettingsReport, SettingValues, SettingsRecord, SettingsReport};
 use config::ServerOptions;
@@ -13,7 +12,7 @@ use config::cluster_wide::RULES;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage::{Member, Storage};
 
 use super::start::StartSettings;

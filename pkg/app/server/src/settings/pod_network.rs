@@ -145,7 +145,7 @@ fn stored_goal(storage: &Storage) -> Option<ClusterTransport> {
 async fn write_order(client: &Client, node: &Node, goal: ClusterTransport) -> bool {
     let order = serde_json::to_string(&goal).unwrap_or_default();
     let version = &node.metadata.resource_version;
-    let patch = apimachinery::tree::json!({"metadata": {"resourceVersion": version, "annotations": {ORDER: order}}});
+    let patch = serde_json::json!({"metadata": {"resourceVersion": version, "annotations": {ORDER: order}}});
 
     let nodes: Api<k8s_openapi::api::core::v1::Node> = Api::all(client.clone());
     let outcome = nodes.patch(&node.metadata.name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await;

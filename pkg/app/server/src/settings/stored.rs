@@ -24,7 +24,7 @@ pub async fn replace(
     revision: u64,
     record: &SettingsRecord,
 ) -> Result<(), UpdateError<ConcurrentChange>> {
-    let object = NewObject::encode(&apimachinery::tree::json!(record), SelectorAttributes::default());
+    let object = NewObject::encode(&serde_json::json!(record), SelectorAttributes::default());
     let updating = storage.guaranteed_update(STORE_KEY, |stored| {
         let is_unchanged = revision_of(stored.as_ref()) == revision;
         std::future::ready(if is_unchanged { Ok(UpdateChange::Put(object.clone())) } else { Err(ConcurrentChange) })

@@ -14,7 +14,7 @@ use crate::value::{Value, ValueReader};
 /// ```
 /// # use cel::{Budget, Variables, kubernetes};
 /// let program = kubernetes::schema().program("self.replicas > 1", &[cel::Type::Bool])?;
-/// let data = apimachinery::tree::json!({ "replicas": 3 });
+/// let data = serde_json::json!({ "replicas": 3 });
 /// let variables = Variables::new().with("self", &data);
 /// let result = program.run(&variables, &mut Budget::new(Budget::REQUEST_MAX));
 /// assert_eq!(result.map(|value| value.as_bool()), Ok(Some(true)));

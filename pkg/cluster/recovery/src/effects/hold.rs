@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use client::Client;
 use import::{Awaited, ClusterApi, ResourceType, describe, wait_for};
+use serde_json::json;
 use volume_api::volume::{self, LocalVolume, VolumeError};
 
 use super::objects::accept;

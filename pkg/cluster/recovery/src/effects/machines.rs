@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use admin_api::servers::ServerList;
-use apimachinery::tree::json;
 use backup::Archive;
 use backup::restore::{self, PeerMember};
 use client::{Api, Cached as _, raw};
@@ -14,6 +13,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
 use offsite::lines::LineId;
+use serde_json::json;
 use succession::{SECRET, SuccessorNotice};
 use volume_api::inventory::{self, InventoryError, InventoryRequest};
 

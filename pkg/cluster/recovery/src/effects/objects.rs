@@ -8,13 +8,12 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use export::{apply_order, built_in_kind, is_applied_last};
 use import::managers::{self, CREATOR};
 use import::{
     Awaited, ClusterApi, ImportError, ImportedObject, ObjectWriter, ResourceType, describe, switch, wait_for, workloads,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::error::RecoveryError;
 use crate::plan::data::DataPlan;

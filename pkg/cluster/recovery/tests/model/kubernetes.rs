@@ -1,8 +1,8 @@
 //! The binder, the provisioner, the workload's controller, the scheduler and the kubelets.
 
-use apimachinery::tree::json;
 use client::{Cached as _, ObjectKey};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeStatus};
+use serde_json::json;
 use volume_api::copy_rules::wants_backups;
 use volume_api::gate::check_new_mount;
 use volume_api::record::Beginning;

@@ -1,14 +1,13 @@
 //! A mistake and its undo, on a copy of the world. Here the claim `data` belongs to a wiki, and `log` to its neighbour.
 //! Their backups have the same instants, which tempts a plan to take both back.
 
-use apimachinery::tree::json;
 use client::Cached as _;
 use rand::Rng as _;
 use recovery::plan::changes::{ChangeHistory, ChangeScope, StatePoint};
 use recovery::plan::data::DataPlan;
 use recovery::plan::objects::{ObjectName, ObjectSet, contents};
 use recovery::plan::writes::{ObjectAction, WritePlan};
-use serde_json::Value;
+use serde_json::{Value, json};
 use volume_plan::{ClusterFacts, Effect};
 
 use crate::world::{NAMESPACE, PlantedBug, Rule, World};

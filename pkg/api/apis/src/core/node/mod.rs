@@ -5,9 +5,8 @@ mod rules;
 use std::collections::BTreeSet;
 
 use apimachinery::field::Path;
-use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::addresses::cidr_warning;
 use crate::cells::{age, or_none};

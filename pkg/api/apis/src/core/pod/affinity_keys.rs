@@ -1,8 +1,7 @@
 //! `matchLabelKeys`: at creation, the pod's own values of these labels are merged into the label selectors beside them.
 
 use apimachinery::Object;
-use apimachinery::tree::json;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::tree::{FillFields, JsonFields, spec_mut};
 

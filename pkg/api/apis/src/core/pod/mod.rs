@@ -11,9 +11,9 @@ mod update;
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::managed::Pattern;
-use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
 use pod_rules::PodResources;
+use serde_json::json;
 
 use crate::podspec::annotations::{self, MIRROR};
 use crate::podspec::container::trimmed_image;

@@ -6,9 +6,8 @@ mod update;
 pub(crate) mod validate;
 
 use apimachinery::field::Path;
-use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::addresses::{cidr_warning, ip_warning};
 use crate::cells::{age, labels_cell, or_none};

@@ -5,11 +5,10 @@ use std::net::IpAddr;
 
 use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::json;
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualified_name};
 use families::Family;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::update::needs_health_port;
 use crate::addresses::{legacy_cidr, legacy_ip, sloppy_ip};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::RemoteApi;
 use super::priorities::{group_priority, is_built_in};

@@ -11,11 +11,10 @@ mod priorities;
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::json;
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::outbound::{HttpsDestination, OutboundClient, ServerTrust};
