@@ -9,6 +9,8 @@ use std::ops::RangeInclusive;
 use apimachinery::text::{SettingsError, yaml_as_text, yaml_fault};
 use serde_json::Value;
 
+use crate::DescriptionError;
+
 /// All scalars of the result are texts.
 pub(crate) fn parse_yaml(text: &str) -> Result<Value, SettingsError> {
     let text = without_empty_last_document(text);
@@ -38,9 +40,9 @@ pub(crate) struct Findings {
 
 impl Findings {
     /// Fails with the refusals, if there are any.
-    pub fn into_notes(self) -> Result<Vec<String>, Vec<String>> {
+    pub fn into_notes(self) -> Result<Vec<String>, DescriptionError> {
         let refusals = self.refusals.into_inner();
-        if refusals.is_empty() { Ok(self.notes.into_inner()) } else { Err(refusals) }
+        if refusals.is_empty() { Ok(self.notes.into_inner()) } else { Err(DescriptionError::Refused(refusals)) }
     }
 
     /// A source of findings outside a file's tree, such as a flag.

@@ -57,7 +57,7 @@ pub fn apply_flags(request: &mut ClusterRequest, flags: &UpOptions) -> Result<()
     check_nodes(description, &findings);
     request.wait = flags.wait.or(request.wait);
     request.is_retained |= flags.retain;
-    request.notes.extend(findings.into_notes().map_err(DescriptionError::Refused)?);
+    request.notes.extend(findings.into_notes()?);
     Ok(())
 }
 

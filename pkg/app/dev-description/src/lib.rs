@@ -58,6 +58,6 @@ pub fn read_file(file: impl std::io::Read, context: &FileContext) -> Result<Clus
         Some(_) => version.refuse("expected coracle.io/v1, kind.x-k8s.io/v1alpha4, or k3d.io/v1alpha2 to v1alpha5"),
     }
 
-    request.notes = findings.into_notes().map_err(DescriptionError::Refused)?;
+    request.notes = findings.into_notes()?;
     Ok(request)
 }

@@ -2,41 +2,51 @@
 
 use crate::ast::Literal;
 
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+pub enum LiteralError {
+    #[error("invalid {0} literal")]
+    Number(&'static str),
+    #[error("unable to unescape string")]
+    Escape,
+    #[error("invalid unicode code point")]
+    CodePoint,
+}
+
 /// The digits and base of an unsigned number, decimal or hexadecimal.
 fn radix(text: &str) -> (u32, &str) {
     text.strip_prefix("0x").map_or((10, text), |digits| (16, digits))
 }
 
-pub fn int(text: &str, negative: bool) -> Result<Literal, String> {
+pub fn int(text: &str, negative: bool) -> Result<Literal, LiteralError> {
     let (radix, digits) = radix(text);
     let signed = if negative { format!("-{digits}") } else { digits.to_owned() };
-    i64::from_str_radix(&signed, radix).map(Literal::Int).map_err(|_| "invalid int literal".to_owned())
+    i64::from_str_radix(&signed, radix).map(Literal::Int).map_err(|_| LiteralError::Number("int"))
 }
 
 /// `text` ends with `u`.
-pub fn uint(text: &str) -> Result<Literal, String> {
+pub fn uint(text: &str) -> Result<Literal, LiteralError> {
     let (radix, digits) = radix(&text[..text.len() - 1]);
-    u64::from_str_radix(digits, radix).map(Literal::Uint).map_err(|_| "invalid uint literal".to_owned())
+    u64::from_str_radix(digits, radix).map(Literal::Uint).map_err(|_| LiteralError::Number("uint"))
 }
 
-pub fn double(text: &str, negative: bool) -> Result<Literal, String> {
+pub fn double(text: &str, negative: bool) -> Result<Literal, LiteralError> {
     match text.parse::<f64>() {
         Ok(value) if value.is_finite() => Ok(Literal::Double(if negative { -value } else { value })),
-        _ => Err("invalid double literal".to_owned()),
+        _ => Err(LiteralError::Number("double")),
     }
 }
 
 /// A string with its quotes and prefix.
-pub fn string(text: &str) -> Result<Literal, String> {
+pub fn string(text: &str) -> Result<Literal, LiteralError> {
     unquote(text, false).map(|bytes| Literal::String(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Bytes with quotes and prefix. Hexadecimal and octal escapes are bytes here, not characters.
-pub fn bytes(text: &str) -> Result<Literal, String> {
+pub fn bytes(text: &str) -> Result<Literal, LiteralError> {
     unquote(&text[1..], true).map(Literal::Bytes)
 }
 
-fn unquote(text: &str, is_bytes: bool) -> Result<Vec<u8>, String> {
+fn unquote(text: &str, is_bytes: bool) -> Result<Vec<u8>, LiteralError> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let is_raw = text.starts_with(['r', 'R']);
     let quoted = &text[usize::from(is_raw)..];
@@ -56,9 +66,8 @@ fn unquote(text: &str, is_bytes: bool) -> Result<Vec<u8>, String> {
 }
 
 /// Appends the value of an escape; `text` starts after the backslash. Returns the rest.
-fn escape<'a>(value: &mut Vec<u8>, text: &'a str, is_bytes: bool) -> Result<&'a str, String> {
-    let unable = || "unable to unescape string".to_owned();
-    let sign = text.chars().next().ok_or_else(unable)?;
+fn escape<'a>(value: &mut Vec<u8>, text: &'a str, is_bytes: bool) -> Result<&'a str, LiteralError> {
+    let sign = text.chars().next().ok_or(LiteralError::Escape)?;
     let rest = &text[sign.len_utf8()..];
     let (start, digits, radix, is_byte) = match sign {
         'x' | 'X' => (rest, 2, 16, is_bytes),
@@ -66,15 +75,16 @@ fn escape<'a>(value: &mut Vec<u8>, text: &'a str, is_bytes: bool) -> Result<&'a 
         'U' if !is_bytes => (rest, 8, 16, false),
         '0'..='3' => (text, 3, 8, is_bytes),
         _ => {
-            value.push(plain_escape(sign).ok_or_else(unable)?);
+            value.push(plain_escape(sign).ok_or(LiteralError::Escape)?);
             return Ok(rest);
         }
     };
-    let code = start.get(..digits).and_then(|digits| u32::from_str_radix(digits, radix).ok()).ok_or_else(unable)?;
+    let code =
+        start.get(..digits).and_then(|digits| u32::from_str_radix(digits, radix).ok()).ok_or(LiteralError::Escape)?;
     if is_byte {
-        value.push(u8::try_from(code).map_err(|_| unable())?);
+        value.push(u8::try_from(code).map_err(|_| LiteralError::Escape)?);
     } else {
-        let sign = char::from_u32(code).ok_or("invalid unicode code point")?;
+        let sign = char::from_u32(code).ok_or(LiteralError::CodePoint)?;
         value.extend_from_slice(sign.encode_utf8(&mut [0; 4]).as_bytes());
     }
     Ok(&start[digits..])
@@ -100,7 +110,7 @@ mod tests {
 
     #[test]
     fn escapes_are_read() {
-        let cases: &[(&str, Result<&str, &str>)] = &[
+        let cases: &[(&str, Result<&str, LiteralError>)] = &[
             (r#""a""#, Ok("a")),
             (r#""\n\t\\\"\?""#, Ok("\n\t\\\"?")),
             (r#""\u263A \U0001F600""#, Ok("\u{263a} \u{1f600}")),
@@ -109,23 +119,23 @@ mod tests {
             (r#"'''a'b'''"#, Ok("a'b")),
             (r#""""""""#, Ok("")),
             (r#""""#, Ok("")),
-            (r#""\udead""#, Err("invalid unicode code point")),
+            (r#""\udead""#, Err(LiteralError::CodePoint)),
         ];
         for (text, want) in cases {
-            let want = want.map(|text| Literal::String(text.to_owned())).map_err(str::to_owned);
+            let want = want.map(|text| Literal::String(text.to_owned()));
             assert_eq!(string(text), want, "{text}");
         }
         assert_eq!(bytes(r#"b"\303\xffe""#), Ok(Literal::Bytes(vec![0xc3, 0xff, b'e'])));
-        assert_eq!(bytes(r#"b"\u00e9""#), Err("unable to unescape string".to_owned()));
+        assert_eq!(bytes(r#"b"\u00e9""#), Err(LiteralError::Escape));
     }
 
     #[test]
     fn numbers_are_read() {
         assert_eq!(int("0xff", true), Ok(Literal::Int(-255)));
         assert_eq!(int("9223372036854775808", true), Ok(Literal::Int(i64::MIN)));
-        assert_eq!(int("9223372036854775808", false), Err("invalid int literal".to_owned()));
+        assert_eq!(int("9223372036854775808", false), Err(LiteralError::Number("int")));
         assert_eq!(uint("18446744073709551615u"), Ok(Literal::Uint(u64::MAX)));
-        assert_eq!(uint("18446744073709551616u"), Err("invalid uint literal".to_owned()));
-        assert_eq!(double("1e400", false), Err("invalid double literal".to_owned()));
+        assert_eq!(uint("18446744073709551616u"), Err(LiteralError::Number("uint")));
+        assert_eq!(double("1e400", false), Err(LiteralError::Number("double")));
     }
 }

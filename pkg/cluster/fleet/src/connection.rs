@@ -120,10 +120,15 @@ impl ConnectionState {
 #[derive(Debug, Default)]
 pub(crate) struct SshConnection(Mutex<ConnectionState>);
 
+/// What ssh printed when it failed.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("{0}")]
+pub struct SshLoginFailure(pub String);
+
 impl SshConnection {
     /// Returns the socket of the connection, and connects if there is none. After a failed attempt, it repeats that attempt's
     /// messages until the next one is due.
-    pub async fn socket(&self, ssh: impl FnOnce(&Path) -> Command) -> Result<PathBuf, String> {
+    pub async fn socket(&self, ssh: impl FnOnce(&Path) -> Command) -> Result<PathBuf, SshLoginFailure> {
         let mut state = self.0.lock().await;
         if let Some(mut master) = state.master.take() {
             if master.is_connected() {
@@ -134,14 +139,15 @@ impl SshConnection {
             }
         }
         if let Some(failure) = state.failure.as_ref().filter(|_| Instant::now() < state.next_attempt()) {
-            return Err(failure.clone());
+            return Err(SshLoginFailure(failure.clone()));
         }
         sleep_until(state.next_attempt()).await;
         state.attempts += 1;
         state.attempted = Some(Instant::now());
-        let master = SshMaster::start(ssh).map_err(|error| format!("cannot start ssh: {error}"))?.connected().await;
+        let master = SshMaster::start(ssh).map_err(|error| SshLoginFailure(format!("cannot start ssh: {error}")))?;
+        let master = master.connected().await;
         state.failure = master.as_ref().err().cloned();
-        Ok(state.master.insert(master?).socket.clone())
+        Ok(state.master.insert(master.map_err(SshLoginFailure)?).socket.clone())
     }
 
     /// Waits until [`Self::socket`] would try again.
@@ -218,7 +224,7 @@ mod tests {
         // A long pause, however slow this machine is.
         connection.0.lock().await.attempts = 9;
         for _ in 0..3 {
-            assert_eq!(connection.socket(refused).await, Err("refused\n".to_owned()));
+            assert_eq!(connection.socket(refused).await, Err(SshLoginFailure("refused\n".to_owned())));
         }
         assert_eq!(attempts.get(), 1);
     }

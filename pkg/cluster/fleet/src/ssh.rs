@@ -102,7 +102,7 @@ impl SshLogin {
 
     async fn socket(&self) -> Result<PathBuf, Error> {
         let socket = self.connection.socket(|socket| self.ssh(socket, SshPurpose::Master)).await;
-        socket.map_err(|messages| self.error(explain(&messages).unwrap_or_else(|| "ssh cannot log in".to_owned())))
+        socket.map_err(|failure| self.error(explain(&failure.0).unwrap_or_else(|| "ssh cannot log in".to_owned())))
     }
 
     fn start(&self, socket: &Path, purpose: SshPurpose<'_>, input: Stdio) -> Result<Child, Error> {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use cel::{CostBudget, Program, Variables};
+use cel::{CostBudget, EvalError, Program, Variables};
 use parking_lot::Mutex;
 
 use crate::Device;
@@ -29,10 +29,17 @@ impl SelectorCache {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum SelectorFailure {
+    #[error(transparent)]
+    Run(#[from] EvalError),
+    #[error("the result is not a bool")]
+    NoBool,
+}
+
 /// Whether the expression is true for a device.
-pub fn is_true(program: &Program, device: &Device) -> Result<bool, String> {
+pub fn is_true(program: &Program, device: &Device) -> Result<bool, SelectorFailure> {
     let variables = Variables::new().with("device", &device.view);
-    let result = program.run(&variables, &mut CostBudget::new(CostBudget::CALL_MAX));
-    let value = result.map_err(|failure| failure.to_string())?;
-    value.as_bool().ok_or_else(|| "the result is not a bool".to_owned())
+    let value = program.run(&variables, &mut CostBudget::new(CostBudget::CALL_MAX))?;
+    value.as_bool().ok_or(SelectorFailure::NoBool)
 }

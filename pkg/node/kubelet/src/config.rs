@@ -19,7 +19,7 @@ pub use crate::reservations::{Reservations, ReservedResources};
 use crate::resolv_conf::ResolvConfSource;
 use crate::shutdown;
 pub use crate::sysctls::SysctlPattern;
-pub use crate::thresholds::{EvictionThresholds, PerSignal, ThresholdAmount, ThresholdError};
+pub use crate::thresholds::{EvictionThresholds, PerSignal, ThresholdAmount, ThresholdAmountError, ThresholdError};
 
 /// Where the node has the Secrets and tokens of its pods.
 #[derive(Clone, Copy, Debug)]

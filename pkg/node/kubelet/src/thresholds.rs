@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use apimachinery::quantity::{Quantity, QuantityFormat};
+use apimachinery::quantity::{Quantity, QuantityError, QuantityFormat};
 use kubelet_base::machine::{FileSystem, file_system, meminfo};
 
 /// Why a text is not a list of thresholds.
@@ -109,22 +109,23 @@ impl<T> Default for PerSignal<T> {
 
 impl<T> PerSignal<T> {
     /// Reads the pairs; `value` reads one value.
-    pub fn parse(text: &str, value: impl Fn(&str) -> Result<T, String>) -> Result<Self, ThresholdError> {
+    pub fn parse<E: fmt::Display>(text: &str, value: impl Fn(&str) -> Result<T, E>) -> Result<Self, ThresholdError> {
         pairs(text, '=', ThresholdError::Pair, value).map(Self)
     }
 }
 
-fn pairs<T>(
+fn pairs<T, E: fmt::Display>(
     text: &str,
     separator: char,
     malformed: fn(String) -> ThresholdError,
-    value: impl Fn(&str) -> Result<T, String>,
+    value: impl Fn(&str) -> Result<T, E>,
 ) -> Result<BTreeMap<EvictionSignal, T>, ThresholdError> {
     let mut all = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, text) = part.split_once(separator).ok_or_else(|| malformed(part.to_owned()))?;
         let signal = EvictionSignal::named(name)?;
-        let value = value(text).map_err(|why| ThresholdError::Amount { part: part.to_owned(), why })?;
+        let value =
+            value(text).map_err(|why| ThresholdError::Amount { part: part.to_owned(), why: why.to_string() })?;
         if all.insert(signal, value).is_some() {
             return Err(ThresholdError::Repeated(name.to_owned()));
         }
@@ -181,17 +182,29 @@ impl EvictionThresholds {
     }
 }
 
-impl FromStr for ThresholdAmount {
-    type Err = String;
+#[derive(Debug, thiserror::Error)]
+pub enum ThresholdAmountError {
+    #[error("not a number before %")]
+    NoPercent,
+    #[error("must be from 0 % to below 100 %")]
+    PercentRange,
+    #[error(transparent)]
+    Quantity(#[from] QuantityError),
+    #[error("must not be negative")]
+    Negative,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for ThresholdAmount {
+    type Err = ThresholdAmountError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         if let Some(percent) = text.strip_suffix('%') {
-            let percent: f64 = percent.parse().map_err(|_| "not a number before %".to_owned())?;
+            let percent: f64 = percent.parse().map_err(|_| ThresholdAmountError::NoPercent)?;
             let sane = (0.0..100.0).contains(&percent);
-            return if sane { Ok(Self::Percent(percent)) } else { Err("must be from 0 % to below 100 %".to_owned()) };
+            return if sane { Ok(Self::Percent(percent)) } else { Err(ThresholdAmountError::PercentRange) };
         }
-        let quantity = Quantity::parse(text).map_err(|error| error.to_string())?;
-        u64::try_from(quantity.value()).map(Self::Count).map_err(|_| "must not be negative".to_owned())
+        let quantity = Quantity::parse(text)?;
+        u64::try_from(quantity.value()).map(Self::Count).map_err(|_| ThresholdAmountError::Negative)
     }
 }
 

@@ -1,16 +1,28 @@
 //! Lists of job indexes, such as `1,3-5`: ascending, without overlap, below the number of completions.
 
+/// The texts are Kubernetes' own.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum JobIndexError {
+    #[error("non-increasing order, previous: {0}, current: {1}")]
+    Order(i64, i64),
+    #[error(
+        "the fragment {0:?} violates the requirement that an index interval can have at most two parts separated by '-'"
+    )]
+    Interval(String),
+    #[error("cannot convert string to integer for index: {0:?}")]
+    NoNumber(String),
+    #[error("too large index: {0:?}")]
+    TooLarge(String),
+}
+
 /// Number of indexes in `text`.
-///
-/// # Errors
-/// Why it is not a valid list.
-pub fn count(text: &str, completions: i64) -> Result<i64, String> {
+pub fn count(text: &str, completions: i64) -> Result<i64, JobIndexError> {
     let mut total = 0;
     let mut last = None;
     for part in text.split(',').filter(|_| !text.is_empty()) {
         let (first, end) = interval(part, completions)?;
         if let Some(previous) = last.filter(|last| *last >= first) {
-            return Err(out_of_order(previous, first));
+            return Err(JobIndexError::Order(previous, first));
         }
         total += end - first + 1;
         last = Some(end);
@@ -18,30 +30,21 @@ pub fn count(text: &str, completions: i64) -> Result<i64, String> {
     Ok(total)
 }
 
-fn out_of_order(previous: i64, current: i64) -> String {
-    format!("non-increasing order, previous: {previous}, current: {current}")
-}
-
-fn interval(text: &str, completions: i64) -> Result<(i64, i64), String> {
+fn interval(text: &str, completions: i64) -> Result<(i64, i64), JobIndexError> {
     let (first, end) = match text.split_once('-') {
-        Some((_, end)) if end.contains('-') => {
-            return Err(format!(
-                "the fragment {text:?} violates the requirement that an index interval can have at most two parts \
-                 separated by '-'"
-            ));
-        }
+        Some((_, end)) if end.contains('-') => return Err(JobIndexError::Interval(text.to_owned())),
         Some((first, end)) => (first, Some(end)),
         None => (text, None),
     };
     let first = index(first, completions)?;
     let Some(end) = end else { return Ok((first, first)) };
     let end = index(end, completions)?;
-    if first >= end { Err(out_of_order(first, end)) } else { Ok((first, end)) }
+    if first >= end { Err(JobIndexError::Order(first, end)) } else { Ok((first, end)) }
 }
 
-fn index(text: &str, completions: i64) -> Result<i64, String> {
-    let number: i64 = text.parse().map_err(|_| format!("cannot convert string to integer for index: {text:?}"))?;
-    if number >= completions { Err(format!("too large index: {text:?}")) } else { Ok(number) }
+fn index(text: &str, completions: i64) -> Result<i64, JobIndexError> {
+    let number: i64 = text.parse().map_err(|_| JobIndexError::NoNumber(text.to_owned()))?;
+    if number >= completions { Err(JobIndexError::TooLarge(text.to_owned())) } else { Ok(number) }
 }
 
 /// The first index that is in both lists. Invalid parts are ignored.
@@ -86,7 +89,7 @@ mod tests {
                  separated by '-'",
             ),
         ] {
-            assert_eq!(count(text, 5), Err(why.to_owned()), "{text}");
+            assert_eq!(count(text, 5).unwrap_err().to_string(), why, "{text}");
         }
     }
 

@@ -4,6 +4,7 @@ use compact_str::CompactString;
 use serde_json::{Map, Value};
 
 use super::element::PathElement;
+use super::error::ListElementError;
 use crate::patch::{ElementType, ListType, MapType, MergeField, MergeSchema, TypeId, UnsetFieldForm, ValueType};
 
 /// How server-side apply treats a value.
@@ -98,23 +99,22 @@ impl<'a> TypedWalker<'a> {
     }
 
     /// The element that identifies an item of a keyed list or set.
-    pub fn element(self, shape: MergeShape<'_>, item: &Value) -> Result<PathElement, String> {
+    pub fn element(self, shape: MergeShape<'_>, item: &Value) -> Result<PathElement, ListElementError> {
         match shape {
             MergeShape::Keyed(keys, items) => self.key_of(keys, items, item),
             _ => match item {
-                Value::Object(_) => Err("associative list without keys has an element that's a map type".to_owned()),
-                Value::Array(_) => Err("not supported: associative list with lists as elements".to_owned()),
-                Value::Null => Err("associative list without keys has an element that's an explicit null".to_owned()),
+                Value::Object(_) => Err(ListElementError::MapInSet),
+                Value::Array(_) => Err(ListElementError::ListInSet),
+                Value::Null => Err(ListElementError::NullInSet),
                 scalar => Ok(PathElement::Value(Box::new(scalar.clone()))),
             },
         }
     }
 
     /// Missing keys have their declared defaults, or are omitted if there are others.
-    fn key_of(self, keys: &str, items: Items, item: &Value) -> Result<PathElement, String> {
+    fn key_of(self, keys: &str, items: Items, item: &Value) -> Result<PathElement, ListElementError> {
         let Value::Object(map) = item else {
-            let what = if item.is_null() { "a null element" } else { "non-map elements" };
-            return Err(format!("associative list with keys may not have {what}"));
+            return Err(if item.is_null() { ListElementError::Null } else { ListElementError::NoMap });
         };
         let mut fields = Vec::with_capacity(1 + usize::from(keys.contains(',')));
         for name in keys.split(',') {
@@ -123,11 +123,7 @@ impl<'a> TypedWalker<'a> {
         }
         if fields.is_empty() {
             let names: Vec<String> = keys.split(',').map(|name| format!("{name:?}")).collect();
-            return Err(format!(
-                "associative list with keys has an element that omits all key fields [{}] (and doesn't have default values \
-                 for any key fields)",
-                names.join(" ")
-            ));
+            return Err(ListElementError::NoKey(names.join(" ")));
         }
         Ok(PathElement::key(fields))
     }

@@ -37,7 +37,7 @@ fn fits(text: &str, values: &[ListElement], notes: &mut TypeInfoTable) -> Result
         }
         let value = values.get(used).ok_or_else(|| whole(format!("index {used} out of range")))?;
         used += 1;
-        let clause = FormatClause::read(rest).map_err(whole)?;
+        let clause = FormatClause::read(rest).map_err(|why| whole(why.to_string()))?;
         if let Err(at) = takes(clause.letter, &value.value, notes) {
             let given = notes.type_of(at).runtime_name();
             return Err((Some(at.at), format::misfit(clause.letter, &given)));

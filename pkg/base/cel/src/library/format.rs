@@ -54,16 +54,24 @@ pub struct FormatClause<'t> {
     pub after: &'t str,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum FormatClauseError {
+    #[error("{}", UNFINISHED)]
+    Unfinished,
+    #[error("could not parse formatting clause: error while parsing precision: {0}")]
+    Precision(String),
+    #[error("could not parse formatting clause: unrecognized formatting clause {0:?}")]
+    Letter(String),
+}
+
 impl<'t> FormatClause<'t> {
-    /// Parses the clause at the start of a text, or returns an error.
-    pub fn read(text: &'t str) -> Result<Self, String> {
-        let unreadable = |why: &str| format!("could not parse formatting clause: {why}");
-        let (precision, text) =
-            precision(text).map_err(|why| unreadable(&format!("error while parsing precision: {why}")))?;
+    /// Parses the clause at the start of a text.
+    pub fn read(text: &'t str) -> Result<Self, FormatClauseError> {
+        let (precision, text) = precision(text).map_err(FormatClauseError::Precision)?;
         // Upstream reads bytes.
-        let letter = text.bytes().next().map(char::from).ok_or(UNFINISHED)?;
+        let letter = text.bytes().next().map(char::from).ok_or(FormatClauseError::Unfinished)?;
         if !"sdfebxXo".contains(letter) {
-            return Err(unreadable(&format!("unrecognized formatting clause {:?}", letter.to_string())));
+            return Err(FormatClauseError::Letter(letter.to_string()));
         }
         Ok(Self { precision, letter, after: &text[1..] })
     }
@@ -99,7 +107,8 @@ impl FormatWriter<'_> {
 
     /// Formats a value with the clause at the start of `text`; returns the rest.
     fn clause<'t>(&mut self, text: &'t str, value: &Value<'_>) -> Result<&'t str, EvalError> {
-        let FormatClause { precision, letter, after } = FormatClause::read(text).map_err(EvalError::error)?;
+        let FormatClause { precision, letter, after } =
+            FormatClause::read(text).map_err(|why| EvalError::error(why.to_string()))?;
         if precision.is_some_and(|precision| precision > PRECISION_MAX) {
             return Err(EvalError::error(format!("precision of more than {PRECISION_MAX} digits")));
         }

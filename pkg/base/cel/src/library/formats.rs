@@ -54,7 +54,7 @@ static FORMATS: &[NamedFormat] = &[
     format("dns1123SubdomainPrefix", 60, |text| is_dns1123_subdomain(&mask_trailing_dash(text, true))),
     format("dns1035LabelPrefix", 30, |text| is_dns1035_label(&mask_trailing_dash(text, true))),
     format("labelValue", 40, is_valid_label_value),
-    format("uri", 128, |text| Url::parse(text).err().into_iter().collect()),
+    format("uri", 128, |text| Url::parse(text).err().iter().map(ToString::to_string).collect()),
     format("uuid", 128, |text| unless(is_uuid(text), "does not match the UUID format")),
     format("byte", 128, |text| unless(!text.is_empty() && STANDARD.decode(text).is_ok(), "invalid base64")),
     format("date", 128, |text| unless(parse_date(text).is_some(), "invalid date")),

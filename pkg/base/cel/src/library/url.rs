@@ -33,10 +33,17 @@ pub struct Url {
     query: String,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("parse {text:?}: {why}")]
+pub struct UrlError {
+    text: String,
+    why: String,
+}
+
 impl Url {
-    /// Parses an absolute URL or an absolute path; returns the error otherwise.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        Self::read(text).map_err(|why| format!("parse {text:?}: {why}"))
+    /// Parses an absolute URL or an absolute path.
+    pub fn parse(text: &str) -> Result<Self, UrlError> {
+        Self::read(text).map_err(|why| UrlError { text: text.to_owned(), why })
     }
 
     fn read(text: &str) -> Result<Self, String> {

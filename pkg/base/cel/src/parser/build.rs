@@ -202,7 +202,7 @@ impl Parser<'_> {
         match value {
             Ok(value) => ExprWithDepth::leaf(Expr::literal(at, value)),
             Err(why) => {
-                self.later.report(at, why);
+                self.later.report(at, why.to_string());
                 ExprWithDepth::error(at)
             }
         }

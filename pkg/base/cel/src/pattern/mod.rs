@@ -63,11 +63,16 @@ impl Regex {
     }
 }
 
+/// Why a pattern is invalid, in Go's words.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidPattern(Box<str>);
+
 /// A pattern that is compiled when first used.
 #[derive(Debug)]
 pub struct Pattern {
     text: Box<str>,
-    compiled: OnceLock<Result<Arc<Regex>, Box<str>>>,
+    compiled: OnceLock<Result<Arc<Regex>, InvalidPattern>>,
 }
 
 impl Pattern {
@@ -82,17 +87,14 @@ impl Pattern {
     }
 
     /// Whether the text matches.
-    ///
-    /// # Errors
-    ///
-    /// Why the pattern is invalid, in Go's words.
-    pub fn matches(&self, text: &str) -> Result<bool, &str> {
+    pub fn matches(&self, text: &str) -> Result<bool, &InvalidPattern> {
         self.regex().map(|regex| regex.is_match(text))
     }
 
-    pub(crate) fn regex(&self) -> Result<Cow<'_, Arc<Regex>>, &str> {
+    pub(crate) fn regex(&self) -> Result<Cow<'_, Arc<Regex>>, &InvalidPattern> {
         if self.compiled.get().is_none() {
-            let compiled = compile(&self.text, SIZE_MAX).map(Arc::new).map_err(|refusal| refusal.to_string().into());
+            let compiled =
+                compile(&self.text, SIZE_MAX).map(Arc::new).map_err(|why| InvalidPattern(why.to_string().into()));
             let bytes = compiled.as_ref().map_or(0, |regex| regex.bytes());
             match compiled {
                 Ok(regex) if KEPT.load(Ordering::Relaxed) + bytes > KEPT_MAX => return Ok(Cow::Owned(regex)),
@@ -100,7 +102,7 @@ impl Pattern {
                 compiled => _ = self.compiled.set(compiled).map(|()| KEPT.fetch_add(bytes, Ordering::Relaxed)),
             }
         }
-        self.compiled.wait().as_ref().map(Cow::Borrowed).map_err(|why| &**why)
+        self.compiled.wait().as_ref().map(Cow::Borrowed)
     }
 }
 

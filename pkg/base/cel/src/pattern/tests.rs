@@ -195,7 +195,7 @@ fn patterns_have_bounds() {
     let nested = |depth: usize| format!("{}x{}", "(a|b".repeat(depth), "c)+".repeat(depth));
     assert_eq!(Pattern::new(&nested(60)).matches("abc"), Ok(true));
     let why = format!("error parsing regexp: expression nests too deeply: `{}`", nested(2_000));
-    assert_eq!(Pattern::new(&nested(2_000)).matches("abc"), Err(&*why));
+    assert_eq!(Pattern::new(&nested(2_000)).matches("abc").unwrap_err().to_string(), why);
 
     let large = r"^\pL{1,255}$";
     assert!(matches!(compile(large, 1 << 12), Err(RegexCompileError::TooLarge(_))));
@@ -203,8 +203,8 @@ fn patterns_have_bounds() {
     assert_eq!(Pattern::new(r"(\pL{1000}){1}\pL{1000}\pL{1000}").matches("a"), Ok(false));
     let huge = r"\pL{1000}".repeat(200);
     assert_eq!(
-        Pattern::new(&huge).matches("a"),
-        Err(&*format!("error parsing regexp: expression too large: `{huge}`"))
+        Pattern::new(&huge).matches("a").unwrap_err().to_string(),
+        format!("error parsing regexp: expression too large: `{huge}`")
     );
 }
 

@@ -44,12 +44,20 @@ impl PodSecurityExemptions {
     }
 }
 
-impl TryFrom<PodSecurityFile> for PodSecuritySettings {
-    type Error = String;
+#[derive(Debug, thiserror::Error)]
+pub enum PodSecurityDefaultsError {
+    #[error("defaults.{0}: unknown field, expected one of {modes}", modes = MODES.join(", "))]
+    UnknownMode(String),
+    #[error("defaults.{mode}: Invalid value: {value:?}: {why}")]
+    Value { mode: String, value: String, why: String },
+}
 
-    fn try_from(PodSecurityFile { defaults, exemptions }: PodSecurityFile) -> Result<Self, String> {
+impl TryFrom<PodSecurityFile> for PodSecuritySettings {
+    type Error = PodSecurityDefaultsError;
+
+    fn try_from(PodSecurityFile { defaults, exemptions }: PodSecurityFile) -> Result<Self, Self::Error> {
         if let Some(unknown) = defaults.keys().find(|mode| !MODES.contains(&mode.as_str())) {
-            return Err(format!("defaults.{unknown}: unknown field, expected one of {}", MODES.join(", ")));
+            return Err(PodSecurityDefaultsError::UnknownMode(unknown.clone()));
         }
         let labels: Map<String, Value> =
             defaults.into_iter().map(|(mode, value)| (format!("{PREFIX}{mode}"), value.into())).collect();
@@ -59,7 +67,8 @@ impl TryFrom<PodSecurityFile> for PodSecuritySettings {
             let is_enforce = label.0.ends_with("/enforce");
             let (read, errors) = defaults.with(Some(&[label].into_iter().collect()));
             if let Some((label, value, why)) = errors.first() {
-                return Err(format!("defaults.{}: Invalid value: {value:?}: {why}", label.trim_start_matches(PREFIX)));
+                let mode = label.trim_start_matches(PREFIX).to_owned();
+                return Err(PodSecurityDefaultsError::Value { mode, value: value.clone(), why: why.clone() });
             }
             defaults = NamespacePolicy { warn: if is_enforce { defaults.warn } else { read.warn }, ..read };
         }

@@ -36,6 +36,6 @@ impl Plugin for VolumeBinding {
 impl Filter for VolumeNeeds {
     fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), UnschedulableReason> {
         let Some(node) = &info.node else { return Ok(()) };
-        self.choose(node).map(drop).map_err(UnschedulableReason::unresolvable)
+        self.choose(node).map(drop)
     }
 }

@@ -8,6 +8,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use volume_binding::{Claim, NO_PROVISIONER, Volume, VolumeCandidates, allows, waits_for_consumer};
 
 use super::{CsiStorageCapacity, VolumeBindingCache};
+use crate::framework::UnschedulableReason;
 use crate::types::{Node, Pod};
 
 const UNREACHABLE: &str = "node(s) didn't match PersistentVolume's node affinity";
@@ -98,24 +99,24 @@ impl VolumeNeeds {
     }
 
     /// Chooses volumes for running the pod on this node, or returns the reason why it cannot run there.
-    pub fn choose(&self, node: &Node) -> Result<VolumeChoice, &'static str> {
+    pub fn choose(&self, node: &Node) -> Result<VolumeChoice, UnschedulableReason> {
         let name = node.metadata.name.as_str();
         let label = |key: &str| node.label(key);
         if self.lacks_volume {
-            return Err(GONE);
+            return Err(UnschedulableReason::unresolvable(GONE));
         }
         if !self.bound.iter().all(|volume| volume.is_reachable(name, &label)) {
-            return Err(UNREACHABLE);
+            return Err(UnschedulableReason::unresolvable(UNREACHABLE));
         }
         let mut choice = VolumeChoice::default();
         for open in &self.open {
             let is_elsewhere = open.claim.selected_node.as_ref().is_some_and(|chosen| chosen != name);
             let is_taken = |volume: &Volume| choice.bindings.iter().any(|(_, taken)| taken.name == volume.name);
             match open.volumes.on_node(name, &label, is_taken) {
-                _ if is_elsewhere => return Err(NO_VOLUME),
+                _ if is_elsewhere => return Err(UnschedulableReason::unresolvable(NO_VOLUME)),
                 Some(volume) => choice.bindings.push((open.claim.clone(), volume.clone())),
                 None => {
-                    open.can_be_made(&label)?;
+                    open.can_be_made(&label).map_err(UnschedulableReason::unresolvable)?;
                     choice.provisions.push(open.claim.clone());
                 }
             }
