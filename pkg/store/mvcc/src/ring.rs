@@ -66,6 +66,9 @@ impl EventRing {
     }
 
     pub(crate) fn push(&mut self, event: Arc<Event>, now: Instant) {
+        let newest = self.unpacked.back().map_or(self.floor, |(newest, _)| newest.revision());
+        assert!(newest < event.revision(), "the history would go back from {newest:?} to {:?}", event.revision());
+
         self.weight += event.weight();
         self.unpacked_weight += event.weight();
         self.unpacked.push_back((event, now));

@@ -270,6 +270,9 @@ impl StateMachine {
     }
 
     fn apply_one(&self, state: &mut AppliedState, entry: &Entry) -> ApplyResponse {
+        let last = state.applied.map(|log_id| log_id.index());
+        assert!(last < Some(entry.index()), "entry {} is applied after entry {last:?}", entry.index());
+
         state.applied = Some(entry.log_id());
         match &entry.payload {
             EntryPayload::Blank => ApplyResponse::Nothing,

@@ -396,7 +396,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.shared.state.lock().vote = Some(*vote);
+        let last = self.shared.state.lock().vote.replace(*vote).map_or(0, |last| last.leader_id.term);
+        assert!(last <= vote.leader_id.term, "a vote of term {} follows one of term {last}", vote.leader_id.term);
+
         let (done, saved) = oneshot::channel();
         self.writer.queue(WriterJob::Vote(*vote, done));
         saved.await.unwrap_or_else(|_| Err(closed()))
@@ -411,6 +413,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             let mut state = self.shared.state.lock();
             for entry in &entries {
+                let last = state.last.map(|log_id| log_id.index());
+                assert!(last < Some(entry.index()), "entry {} is appended after entry {last:?}", entry.index());
                 state.push(entry.clone());
             }
         }
