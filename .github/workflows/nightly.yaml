@@ -24,7 +24,7 @@ jobs:
       - uses: ./.github/actions/failures
         if: ${{ !success() }}
 
-  # Only this build checks for overflows in the servers.
+  # Only this build has the debug assertions of the dependencies.
   debug:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
