@@ -18,6 +18,12 @@ use config::{Command, ServerOptions, config_file};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// By default, jemalloc keeps freed pages for ten seconds. After large objects, they were a third of the server's memory.
+// SAFETY: jemalloc declares this symbol as a pointer to a C string, for programs to define.
+#[allow(unsafe_code)]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_OPTIONS: &[u8; 20] = b"dirty_decay_ms:1000\0";
+
 /// Only this crate knows the commit, so a new commit rebuilds no other.
 const VERSION: &str = env!("CORACLE_VERSION");
 
