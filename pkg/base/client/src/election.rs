@@ -95,7 +95,8 @@ async fn campaign(client: Client, election: Election, shutdown: Shutdown, mut le
     let informers = Informers::new(client.clone(), shutdown.clone());
     let scope = WatchScope::object(&election.namespace, &election.name);
     let api: Api<Lease> = Api::namespaced(client, &election.namespace);
-    let mut elector = Elector { api, election, lease: None, seen_at: Instant::now(), write_time: Duration::ZERO };
+    let now = Instant::now();
+    let mut elector = Elector { api, election, lease: None, seen_at: now, renewed_at: now, write_time: Duration::ZERO };
     while !shutdown.is_triggered() {
         let acquired = {
             let mut changes = informers.get::<Lease>(scope.clone()).subscribe();
@@ -144,6 +145,8 @@ struct Elector {
     /// The Lease as last read or written, and when this process first saw it in that state.
     lease: Option<Lease>,
     seen_at: Instant,
+    /// When the last successful write began. The others may count from then on, however late its answer has come.
+    renewed_at: Instant,
     /// How long recent writes of the Lease took.
     write_time: Duration,
 }
@@ -204,8 +207,9 @@ impl Elector {
                 },
                 spec: Some(self.spec(None)),
             };
+            let begun = Instant::now();
             let created = timeout(limit, self.api.create(&PostParams::default(), &fresh)).await.map_err(timed_out)?;
-            return self.taken(created);
+            return self.taken(created, begun);
         };
         self.observe(current);
         let Some(lease) = &self.lease else { return Ok(false) };
@@ -220,7 +224,7 @@ impl Elector {
         let begun = Instant::now();
         let replaced = timeout(limit, write).await;
         self.write_time = begun.elapsed();
-        self.taken(replaced.map_err(timed_out)?)
+        self.taken(replaced.map_err(timed_out)?, begun)
     }
 
     fn expired(&self) -> bool {
@@ -228,10 +232,11 @@ impl Elector {
     }
 
     /// The result of writing the Lease. After a conflict, another process holds it.
-    fn taken(&mut self, outcome: Result<Lease, kube::Error>) -> Result<bool, kube::Error> {
+    fn taken(&mut self, outcome: Result<Lease, kube::Error>, begun: Instant) -> Result<bool, kube::Error> {
         match outcome {
             Ok(lease) => {
                 self.observe(lease);
+                self.renewed_at = begun;
                 Ok(true)
             }
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
@@ -271,13 +276,10 @@ impl Elector {
     /// Renews the Lease; returns when it is lost. Renews at half of the deadline, which leaves time for retries. Every
     /// renewal is a write to disk: upstream's interval of 2 s would cause most writes of an idle cluster.
     async fn renew(&mut self) {
-        let timings = self.election.timings;
-        let calm = timings.retry_period.max(timings.renew_deadline / 2);
-        let mut renewed = Instant::now();
-        let mut pause = until_beat(calm);
+        let mut pause = self.until_renewal();
         loop {
             sleep(pause).await;
-            let left = self.renew_deadline().saturating_sub(renewed.elapsed());
+            let left = self.renew_deadline().saturating_sub(self.renewed_at.elapsed());
             if left.is_zero() {
                 return;
             }
@@ -286,17 +288,22 @@ impl Elector {
                 Ok(Ok(true)) => {
                     // One slow write, as during an election of the store, hardly delays the next takeover.
                     self.write_time = (self.write_time * 2 + begun.elapsed()) / 3;
-                    renewed = Instant::now();
-                    pause = until_beat(calm);
+                    pause = self.until_renewal();
                 }
                 Ok(Ok(false)) => return,
                 Ok(Err(error)) => {
                     tracing::warn!(lease = self.election.name, %error, "cannot renew the lease");
-                    pause = timings.retry_period;
+                    pause = self.election.timings.retry_period;
                 }
                 Err(_) => return,
             }
         }
+    }
+
+    fn until_renewal(&self) -> Duration {
+        let timings = self.election.timings;
+        let calm = timings.retry_period.max(timings.renew_deadline / 2);
+        until_beat(calm).min(calm.saturating_sub(self.renewed_at.elapsed()))
     }
 
     /// The deadline that both the stored Lease and the next one cover, since a write without an answer may happen.
@@ -308,23 +315,23 @@ impl Elector {
 
     /// Renews the Lease once. Returns false if another process holds it.
     async fn renew_once(&mut self) -> Result<bool, kube::Error> {
-        let Some(mut wanted) = self.lease.clone() else { return Ok(false) };
-        wanted.spec = Some(self.spec(wanted.spec.as_ref()));
-        match self.api.replace(&self.election.name, &PostParams::default(), &wanted).await {
-            Ok(lease) => {
-                self.observe(lease);
-                Ok(true)
+        while let Some(mut wanted) = self.lease.clone() {
+            wanted.spec = Some(self.spec(wanted.spec.as_ref()));
+            let begun = Instant::now();
+            match self.api.replace(&self.election.name, &PostParams::default(), &wanted).await {
+                Err(kube::Error::Api(status)) if status.code == 409 || status.code == 404 => {}
+                outcome => return self.taken(outcome, begun),
             }
-            Err(kube::Error::Api(status)) if status.code == 409 || status.code == 404 => {
-                // Another writer changed the Lease, maybe only a label: read it again, and continue if this process
-                // still holds it.
-                let Some(current) = self.api.get_opt(&self.election.name).await? else { return Ok(false) };
-                let holder = current.spec.as_ref().and_then(|spec| spec.holder_identity.clone());
-                self.observe(current);
-                Ok(holder.as_deref() == Some(&self.election.identity))
+
+            // Another writer changed the Lease, maybe only a label. That is no renewal: write again if this process still holds it.
+            let Some(current) = self.api.get_opt(&self.election.name).await? else { break };
+            let holder = current.spec.as_ref().and_then(|spec| spec.holder_identity.clone());
+            self.observe(current);
+            if holder.as_deref() != Some(&self.election.identity) {
+                break;
             }
-            Err(error) => Err(error),
         }
+        Ok(false)
     }
 
     /// Releases the Lease, so that a waiting process can take over at once.

@@ -22,11 +22,14 @@ type Answer = Response<UnsyncBoxBody<bytes::Bytes, std::io::Error>>;
 struct Server {
     lease: Arc<watch::Sender<Option<Value>>>,
     unreachable: Arc<Mutex<Vec<String>>>,
+    /// The answer to the next write takes so long, and is the last one that its client gets.
+    last_answer_takes: Arc<Mutex<Option<Duration>>>,
 }
 
 impl Server {
     fn new() -> Self {
-        Self { lease: Arc::new(watch::Sender::new(None)), unreachable: Arc::default() }
+        let lease = Arc::new(watch::Sender::new(None));
+        Self { lease, unreachable: Arc::default(), last_answer_takes: Arc::default() }
     }
 
     fn client(&self, who: &'static str) -> Client {
@@ -88,6 +91,11 @@ impl Server {
                 _ => answer(404, &status(404, "NotFound")),
             };
         });
+        let delay = self.last_answer_takes.lock().unwrap().take_if(|_| method != Method::GET);
+        if let Some(delay) = delay {
+            self.unreachable.lock().unwrap().push(who.into());
+            tokio::time::sleep(delay).await;
+        }
         Ok(outcome)
     }
 
@@ -180,6 +188,18 @@ async fn a_disconnected_leader_stops_before_another_takes_over() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(!*a.leads.borrow() && *b.leads.borrow());
     assert_eq!(server.holder(), "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_answer_does_not_make_a_term_longer() {
+    let server = Server::new();
+    *server.last_answer_takes.lock().unwrap() = Some(Duration::from_secs(9));
+    let a = candidate(&server, "a");
+    server.lease.subscribe().wait_for(Option::is_some).await.unwrap();
+
+    candidate(&server, "b").until(true).await;
+    assert!(a.leads.has_changed().unwrap(), "the first one has led");
+    assert!(!*a.leads.borrow());
 }
 
 #[tokio::test(start_paused = true)]
