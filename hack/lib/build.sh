@@ -64,7 +64,7 @@ build_bins() { shared_cargo build --profile "$profile" --workspace "${@/#/--bin=
 # Builds the programs that the tests with a cluster need, unless BUILT says that an outer script has done so.
 # Afterwards, CORACLE_BINARY names the program under test. If it names one already, Coracle is not built.
 build_programs() {
-    local names=(e2e chaos csi-driver test-device-plugin test-dra-driver extension fake-kubelet)
+    local names=(e2e chaos csi-driver test-device-plugin test-dra-driver extension fake-kubelet simulation)
     [ -n "${CORACLE_BINARY:-}" ] || names+=(coracle)
     if [ -z "${BUILT:-}" ]; then
         need_node_packages

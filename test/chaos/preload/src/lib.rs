@@ -4,11 +4,12 @@
 //! `CORACLE_FAULTS` names a file with the current faults, which another process writes. It contains three 8-byte
 //! numbers in native byte order: the offset of the wall clock in nanoseconds (signed), the extra delay of each disk
 //! sync in microseconds, and the extra delay of each positioned write. Without the file there are no faults.
+//! The simulation adds a fourth number, at which the clocks stand still: the nanoseconds of the monotonic one.
 //!
 //! The real operations use system calls, because the C library's functions would lead back here.
 #![allow(unsafe_code)]
 
-use std::ffi::{c_int, c_void};
+use std::ffi::{c_int, c_uint, c_void};
 use std::os::fd::BorrowedFd;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -23,10 +24,16 @@ struct Faults {
     clock_nanos: AtomicI64,
     sync_micros: AtomicU64,
     write_micros: AtomicU64,
+    /// In a file with three numbers, it reads as 0, like the rest of the page.
+    still_nanos: AtomicI64,
 }
 
-static NONE: Faults =
-    Faults { clock_nanos: AtomicI64::new(0), sync_micros: AtomicU64::new(0), write_micros: AtomicU64::new(0) };
+static NONE: Faults = Faults {
+    clock_nanos: AtomicI64::new(0),
+    sync_micros: AtomicU64::new(0),
+    write_micros: AtomicU64::new(0),
+    still_nanos: AtomicI64::new(0),
+};
 
 /// The file, mapped at the first call.
 fn faults() -> &'static Faults {
@@ -38,8 +45,8 @@ fn map() -> Option<&'static Faults> {
     use rustix::mm::{MapFlags, ProtFlags, mmap};
     let file = std::fs::File::open(std::env::var_os("CORACLE_FAULTS")?).ok()?;
     let length = size_of::<Faults>();
-    // Reading beyond the end of the file would kill the process.
-    if file.metadata().ok()?.len() < length as u64 {
+    // Reading a page beyond the end of the file would kill the process.
+    if file.metadata().ok()?.len() == 0 {
         return None;
     }
     // SAFETY: this creates a new mapping at an address of the kernel's choice, which is never unmapped. Other processes
@@ -118,13 +125,26 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut Timespec) -> c_in
         set_errno(Errno::INVAL);
         return -1;
     };
-    let mut time = rustix::time::clock_gettime(known);
+    let mut time = match faults().still_nanos.load(Ordering::Relaxed) {
+        0 => rustix::time::clock_gettime(known),
+        nanos => Timespec { tv_sec: nanos / 1_000_000_000, tv_nsec: nanos % 1_000_000_000 },
+    };
     if matches!(known, ClockId::Realtime | ClockId::RealtimeCoarse) {
         time = shifted(time);
     }
     // SAFETY: the caller provides memory for the result.
     unsafe { *out = time };
     0
+}
+
+/// Newer C libraries would make the bytes without a system call, which the simulation cannot see.
+///
+/// # Safety
+/// As for the C library's function.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
+    // SAFETY: the caller provides the memory.
+    unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize }
 }
 
 /// The clocks that programs use.

@@ -1,6 +1,5 @@
 //! Tests of the crate's guarantees, on a disk that loses unsynced data.
 
-mod chaos;
 mod cluster;
 mod crash;
 mod damage;

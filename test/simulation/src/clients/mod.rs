@@ -1,0 +1,87 @@
+//! Clients that note all that they see. Each request goes to a random server, also to one that is cut off.
+
+mod ledger;
+mod registers;
+mod watchers;
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use anyhow::Result;
+use apimachinery::meta::ObjectExt as _;
+use futures::future::join_all;
+use histories::order::Dated;
+use histories::register::Operation;
+use histories::watch::{Acknowledged, Watcher};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use serde_json::{Value, json};
+
+pub use self::ledger::LEDGER;
+use crate::api::Api;
+use crate::cluster::SERVERS;
+use crate::director::seeded;
+
+const REGISTER_CLIENTS: u32 = 2;
+const WATCHERS: usize = 2;
+
+#[derive(Default)]
+pub struct Observations {
+    /// The operations of each register, by its name.
+    pub registers: std::collections::BTreeMap<String, Vec<Operation>>,
+    pub revisions: Vec<Dated>,
+    /// The writes to registers.
+    pub writes: Vec<Acknowledged>,
+    pub watchers: Vec<Watcher>,
+    /// The names of the Secrets whose creation was acknowledged.
+    pub ledger: Vec<String>,
+}
+
+pub struct Clients {
+    pub servers: Vec<Api>,
+    /// The revision before the first register.
+    first_revision: u64,
+    /// Orders the starts and ends of operations, and gives each write its own value.
+    counter: Cell<u64>,
+    pub seen: RefCell<Observations>,
+}
+
+fn revision_of(object: &Value) -> u64 {
+    object.resource_version().parse().expect("a revision")
+}
+
+impl Clients {
+    pub async fn start(api: &Api) -> Result<Self> {
+        let namespace = api.send("POST", "/api/v1/namespaces", &json!({ "metadata": { "name": "clients" } })).await?;
+        let clients = Self {
+            servers: SERVERS.into_iter().map(Api::of_server).collect::<Result<_>>()?,
+            first_revision: revision_of(&namespace),
+            counter: Cell::default(),
+            seen: RefCell::default(),
+        };
+        clients.create_registers(api).await?;
+        Ok(clients)
+    }
+
+    /// Never returns.
+    pub async fn work(&self, seed: u64) {
+        let registers =
+            join_all((0..REGISTER_CLIENTS).map(|number| self.use_registers(seeded((seed, "client", number)))));
+        tokio::join!(registers, self.keep_ledger(seeded((seed, "ledger"))));
+    }
+
+    /// Never returns.
+    pub async fn watch(&self, seed: u64) {
+        join_all((0..WATCHERS).map(|number| self.follow_registers(number, seeded((seed, "watcher", number))))).await;
+    }
+
+    fn tick(&self) -> u64 {
+        self.counter.replace(self.counter.get() + 1)
+    }
+
+    /// Pauses for up to this time, and chooses a server.
+    async fn next_server(&self, pause: Duration, random: &mut StdRng) -> &Api {
+        tokio::time::sleep(pause.mul_f64(random.random())).await;
+        &self.servers[random.random_range(0..self.servers.len())]
+    }
+}

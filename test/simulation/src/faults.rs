@@ -1,0 +1,260 @@
+//! What goes wrong, and what an administrator does meanwhile. Each fault also ends itself.
+
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, TryStreamExt as _};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use rustix::process::Signal;
+use simulated_kernel::{Hardware, Order};
+use tokio::time::sleep;
+
+use crate::cluster::{Cluster, Host};
+use crate::history::Record;
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Crash,
+    Restart,
+    PowerCut,
+    /// All servers, at one instant.
+    Blackout,
+    Isolation,
+    /// Between two machines, in one direction or both.
+    Partition,
+    Pause,
+    SlowDisk,
+    FullDisk,
+    SlowNetwork,
+    ClockStep,
+    /// For long enough that its pods move.
+    LostNode,
+    Settings,
+    Rotation,
+    /// A server is removed, and joins again with a blank disk.
+    Replacement,
+}
+
+const FAULTS: [Fault; 15] = [
+    Fault::Crash,
+    Fault::Restart,
+    Fault::PowerCut,
+    Fault::Blackout,
+    Fault::Isolation,
+    Fault::Partition,
+    Fault::Pause,
+    Fault::SlowDisk,
+    Fault::FullDisk,
+    Fault::SlowNetwork,
+    Fault::ClockStep,
+    Fault::LostNode,
+    Fault::Settings,
+    Fault::Rotation,
+    Fault::Replacement,
+];
+
+/// In seconds. Pods with permits move after 80.
+const NODE_ABSENCE: Range<f64> = 40.0..120.0;
+const ROTATIONS: [&str; 3] =
+    ["secrets-encrypt rotate-keys", "certificate rotate-service-account-key", "certificate rotate"];
+
+/// Begins faults for so long, and returns when all have ended. A seed takes only some kinds, so that each of them is frequent.
+pub async fn play(cluster: &Cluster, mut random: StdRng, duration: Duration) -> Result<()> {
+    let count = random.random_range(2..=8);
+    let kinds = Vec::from_iter(FAULTS.choose_multiple(&mut random, count).copied());
+    let gap_max = Duration::from_secs(random.random_range(6..25));
+    cluster.history.note("director", &format!("faults: {kinds:?}"));
+
+    let is_administrator_busy = Cell::new(false);
+    let faults = FuturesUnordered::new();
+    let mut start = Duration::from_secs(3);
+    while start < duration {
+        let fault = kinds[random.random_range(0..kinds.len())];
+        let mut trouble =
+            Trouble { cluster, random: StdRng::from_rng(&mut random), is_administrator_busy: &is_administrator_busy };
+        faults.push(sleep(start).then(async move |()| trouble.cause(fault).await));
+        start += gap_max.mul_f64(random.random());
+    }
+    faults.try_collect().await
+}
+
+/// May crash the server soon after it has first asked to become a member.
+pub async fn disturb_join(cluster: &Cluster, server: &Host, mut random: StdRng) -> Result<()> {
+    if random.random_bool(0.6) {
+        return Ok(());
+    }
+
+    let known = cluster.history.records().len();
+    let has_asked = |record: &Record| record.what.says("requests to join") && record.what.says(&server.name);
+    while !cluster.history.records()[known..].iter().any(has_asked) {
+        sleep(Duration::from_millis(50)).await;
+    }
+
+    sleep(Duration::from_millis(random.random_range(0..600))).await;
+    cluster.history.note("director", &format!("Crash, {}", server.name));
+    server.signal(Signal::KILL)
+}
+
+struct Trouble<'a> {
+    cluster: &'a Cluster,
+    random: StdRng,
+    is_administrator_busy: &'a Cell<bool>,
+}
+
+impl<'a> Trouble<'a> {
+    async fn cause(&mut self, fault: Fault) -> Result<()> {
+        let (servers, nodes) = self.cluster.hosts.split_at(self.cluster.servers().len());
+        let server = self.one_of(servers);
+        let host = if matches!(fault, Fault::LostNode) { self.one_of(nodes) } else { server };
+        self.cluster.history.note("director", &format!("{fault:?}, {}", host.name));
+
+        match fault {
+            Fault::Crash => server.signal(Signal::KILL),
+            Fault::Restart => server.signal(Signal::TERM),
+            Fault::PowerCut => self.break_for(&[server], 1.0..20.0, |it| it.is_off = true).await,
+            Fault::Blackout => self.blackout().await,
+            Fault::Isolation => self.isolate(server, 1.0..30.0).await,
+            Fault::Partition => {
+                let others = [self.one_of(&self.cluster.hosts)];
+                self.cut(server, &others, 1.0..30.0).await
+            }
+            Fault::Pause => self.break_for(&[server], 0.2..25.0, |it| it.is_paused = true).await,
+            Fault::SlowDisk => {
+                let time = self.seconds(0.05..3.0);
+                self.break_for(&[server], 2.0..30.0, |it| it.sync_time = time).await
+            }
+            Fault::FullDisk => self.break_for(&[server], 5.0..40.0, |it| it.is_disk_full = true).await,
+            Fault::SlowNetwork => {
+                let time = self.seconds(0.02..0.8);
+                self.break_for(&[server], 2.0..30.0, |it| it.latency = time).await
+            }
+            Fault::ClockStep => {
+                let error = self.random.random_range(-3600..3600);
+                self.break_for(&[server], 2.0..40.0, |it| it.clock_error = error).await
+            }
+            Fault::LostNode => match self.random.random_range(0..3) {
+                0 => self.break_for(&[host], NODE_ABSENCE, |it| it.is_off = true).await,
+                1 => self.isolate(host, NODE_ABSENCE).await,
+                _ => self.hang_kubelet(host).await,
+            },
+            Fault::Settings | Fault::Rotation | Fault::Replacement => self.administer(fault, server).await,
+        }
+    }
+
+    fn one_of(&mut self, hosts: &'a [Host]) -> &'a Host {
+        &hosts[self.random.random_range(0..hosts.len())]
+    }
+
+    /// Short times are as likely as long ones.
+    fn seconds(&mut self, range: Range<f64>) -> Duration {
+        Duration::from_secs_f64(range.start * (range.end / range.start).powf(self.random.random()))
+    }
+
+    /// Leaves out the hosts that another fault has.
+    async fn break_for(&mut self, hosts: &[&Host], seconds: Range<f64>, change: impl Fn(&mut Hardware)) -> Result<()> {
+        let free = hosts.iter().filter(|host| !host.is_taken.replace(true));
+        let taken = Vec::from_iter(free.map(|host| (host, host.hardware())));
+        for (host, _) in &taken {
+            self.cluster.change(host, &change)?;
+        }
+
+        sleep(self.seconds(seconds)).await;
+        for (host, before) in taken {
+            self.cluster.history.note("director", &format!("{} is mended", host.name));
+            self.cluster.change(host, |hardware| *hardware = before)?;
+            host.is_taken.set(false);
+        }
+        Ok(())
+    }
+
+    /// Slow disks come first, so that the cut meets writes without a sync.
+    async fn blackout(&mut self) -> Result<()> {
+        let servers = Vec::from_iter(self.cluster.servers());
+        self.break_for(&servers, 0.3..2.0, |it| it.sync_time = Duration::from_millis(200)).await?;
+        self.break_for(&servers, 1.0..10.0, |it| it.is_off = true).await
+    }
+
+    async fn hang_kubelet(&mut self, node: &Host) -> Result<()> {
+        let marker = crate::node::hang_marker(&node.name);
+        if File::create_new(&marker).is_ok() {
+            sleep(self.seconds(NODE_ABSENCE)).await;
+            fs::remove_file(marker)?;
+        }
+        Ok(())
+    }
+
+    /// Clients still reach it.
+    async fn isolate(&mut self, host: &Host, seconds: Range<f64>) -> Result<()> {
+        self.cut(host, &Vec::from_iter(&self.cluster.hosts), seconds).await
+    }
+
+    async fn cut(&mut self, host: &Host, others: &[&Host], seconds: Range<f64>) -> Result<()> {
+        let (cuts_out, cuts_in) =
+            [(true, true), (true, true), (true, false), (false, true)][self.random.random_range(0..4)];
+        let mut ways = Vec::new();
+        for other in others.iter().filter(|other| other.id != host.id) {
+            ways.extend(cuts_out.then_some((host.id, other.id)));
+            ways.extend(cuts_in.then_some((other.id, host.id)));
+        }
+        let described = Vec::from_iter(ways.iter().map(|(from, to)| format!("{}>{}", from.0, to.0))).join(" ");
+
+        self.cluster.history.note("director", &format!("cutting {described}"));
+        ways.iter().try_for_each(|(from, to)| self.cluster.order(Order::Cut(*from, *to)))?;
+        sleep(self.seconds(seconds)).await;
+        self.cluster.history.note("director", &format!("mending {described}"));
+        ways.iter().try_for_each(|(from, to)| self.cluster.order(Order::Mend(*from, *to)))
+    }
+
+    /// One task at a time. A command may fail, because other faults go on.
+    async fn administer(&mut self, task: Fault, server: &Host) -> Result<()> {
+        if self.is_administrator_busy.replace(true) {
+            return Ok(());
+        }
+
+        let number = self.random.random_range(1..100);
+        let words = match task {
+            Fault::Rotation => ROTATIONS[number % ROTATIONS.len()].to_owned(),
+            _ if number % 3 == 0 => format!("settings set tls-san=name-{number}.example"),
+            _ => format!("settings set default-not-ready-toleration-seconds={}", 300 + number),
+        };
+        match task {
+            Fault::Replacement => self.replace(server).await?,
+            _ => drop(self.cluster.coracle(server, &words).await?),
+        }
+        self.is_administrator_busy.set(false);
+        Ok(())
+    }
+
+    async fn replace(&mut self, server: &Host) -> Result<()> {
+        if server.is_taken.replace(true) {
+            return Ok(());
+        }
+
+        let others = Vec::from_iter(self.cluster.servers().iter().filter(|other| other.id != server.id));
+        let other = others[self.random.random_range(0..others.len())];
+        self.cluster.change(server, |hardware| hardware.is_off = true)?;
+        loop {
+            sleep(Duration::from_secs(2)).await;
+            let (is_done, output) =
+                self.cluster.coracle(other, &format!("server remove --yes {}", server.name)).await?;
+            // The answer to an earlier attempt may have been lost.
+            if is_done || output.contains("no server") {
+                break;
+            }
+        }
+
+        fs::remove_dir_all(crate::sandbox::path(&server.name))?;
+        server.joins.set(Some(other.id));
+        self.cluster.change(server, |hardware| hardware.is_off = false)?;
+        server.is_taken.set(false);
+        disturb_join(self.cluster, server, StdRng::from_rng(&mut self.random)).await?;
+        server.is_ready.subscribe().wait_for(|is_ready| *is_ready).await?;
+        Ok(())
+    }
+}
