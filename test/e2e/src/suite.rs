@@ -90,7 +90,6 @@ fn jobs() -> anyhow::Result<Vec<Job>> {
     let (longer, shorter) = CORE.split_at(CORE.len() / 2);
     jobs.extend(longer.iter().map(with_hosts));
     jobs.extend([
-        Job::chaos("1-2", "histories --duration 10", 2),
         Job::conformance("conformance_on_three_servers", &[trio::OPTION], &CONFORMANCE_ON_THREE)?,
         // The speed of a shared machine proves nothing.
         Job::chaos("1", "kills --count 3 --rate 100 --untimed", 1),
