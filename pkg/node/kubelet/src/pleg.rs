@@ -92,17 +92,34 @@ impl Pleg {
         if let Some(uid) = self.owner(id) {
             return Ok(Some(uid));
         }
-        let labels = match runtime.container_status(id).await {
-            Ok(status) => status.labels,
-            Err(error) if error.is_not_found() => match runtime.pod_sandbox_status(id).await {
-                Ok(status) => status.labels,
-                Err(error) if error.is_not_found() => return Ok(None),
-                Err(error) => return Err(error),
-            },
-            Err(error) => return Err(error),
-        };
-        let Some(uid) = labels.get(names::POD_UID).cloned() else { return Ok(None) };
+        let found = RuntimeProcess::find(runtime, id).await?;
+        let Some(uid) = found.and_then(|found| found.pod_uid) else { return Ok(None) };
         self.remember(id, &uid);
         Ok(Some(uid))
+    }
+}
+
+/// A container or a sandbox. An event does not say which of them it is about.
+pub struct RuntimeProcess {
+    pod_uid: Option<String>,
+    pub has_ended: bool,
+}
+
+impl RuntimeProcess {
+    /// Uses lists, because containerd logs an error for each request for the status of an unknown ID.
+    pub async fn find(runtime: &dyn RuntimeService, id: &str) -> Result<Option<Self>, cri::Error> {
+        use v1::ContainerState::{ContainerCreated, ContainerRunning};
+        let containers = runtime.list_containers(Some(v1::ContainerFilter { id: id.to_owned(), ..Default::default() }));
+        if let Some(container) = containers.await?.into_iter().find(|container| container.id == id) {
+            let has_ended = !matches!(container.state(), ContainerCreated | ContainerRunning);
+            return Ok(Some(Self { pod_uid: container.labels.get(names::POD_UID).cloned(), has_ended }));
+        }
+
+        let sandboxes =
+            runtime.list_pod_sandboxes(Some(v1::PodSandboxFilter { id: id.to_owned(), ..Default::default() }));
+        Ok(sandboxes.await?.into_iter().find(|sandbox| sandbox.id == id).map(|sandbox| {
+            let has_ended = sandbox.state() != v1::PodSandboxState::SandboxReady;
+            Self { pod_uid: sandbox.labels.get(names::POD_UID).cloned(), has_ended }
+        }))
     }
 }

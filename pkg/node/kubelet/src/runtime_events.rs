@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use component_base::backoff::Backoff;
 use component_base::task;
-use cri::{EventKind, RuntimeService, v1};
+use cri::{EventKind, RuntimeService};
 use futures::StreamExt as _;
 use kubelet_base::warn_once;
 
 use crate::kubelet::Kubelet;
+use crate::pleg::RuntimeProcess;
 
 /// containerd reports an exit before its CRI plugin has recorded it, sometimes long before on a busy machine. So ask
 /// again until the exit is visible, because the event is sent only once.
@@ -97,15 +98,7 @@ async fn settle(runtime: &dyn RuntimeService, id: &str) {
 
 /// Also true if the runtime does not answer; the pod's worker will find out why.
 async fn has_ended(runtime: &dyn RuntimeService, id: &str) -> bool {
-    use v1::ContainerState::{ContainerCreated, ContainerRunning};
-    match runtime.container_status(id).await {
-        Ok(status) => !matches!(status.state(), ContainerCreated | ContainerRunning),
-        Err(error) if error.is_not_found() => match runtime.pod_sandbox_status(id).await {
-            Ok(sandbox) => sandbox.state() != v1::PodSandboxState::SandboxReady,
-            Err(_) => true,
-        },
-        Err(_) => true,
-    }
+    RuntimeProcess::find(runtime, id).await.ok().flatten().is_none_or(|found| found.has_ended)
 }
 
 /// Checks all pods periodically, in case events were missed, and removes leftovers of deleted pods.
@@ -122,6 +115,7 @@ pub async fn relist(kubelet: Arc<Kubelet>) {
 #[cfg(test)]
 mod tests {
     use cri::fake::Fake;
+    use cri::v1;
 
     use super::*;
 
