@@ -2,6 +2,7 @@
 //! the kubelet stops. So a restart of the kubelet restarts no containers.
 
 mod hosts;
+mod log;
 mod netns;
 pub mod runtimes;
 mod settings;
@@ -147,6 +148,10 @@ impl ContainerdOptions {
         format!("unix://{}", self.socket().display())
     }
 
+    fn log_file(&self) -> PathBuf {
+        self.root.join("containerd.log")
+    }
+
     fn pid_file(&self) -> PathBuf {
         self.state.join("containerd.pid")
     }
@@ -198,8 +203,13 @@ pub fn uses_systemd_cgroups() -> bool {
 /// Ensures that containerd is running, and restarts it until shutdown.
 pub async fn supervise(options: &ContainerdOptions, shutdown: &Shutdown) -> Result<RemoteRuntime, Error> {
     let remote = RemoteRuntime::new(&options.endpoint())
-        .map_err(|e| Error::NotReady { reason: e.to_string(), log: options.root.join("containerd.log") })?;
+        .map_err(|e| Error::NotReady { reason: e.to_string(), log: options.log_file() })?;
     let mut process = start_or_adopt(options, &remote).await?;
+    let (stop, limiting) = (shutdown.clone(), log::limit_regularly(options.log_file()));
+    shutdown.spawn(async move {
+        stop.race(limiting).await;
+    });
+
     let options = options.clone();
     let stop = shutdown.clone();
     let watched = remote.clone();
@@ -285,7 +295,7 @@ async fn start_or_adopt(options: &ContainerdOptions, remote: &RemoteRuntime) -> 
 
 fn start(options: &ContainerdOptions) -> Result<ContainerdProcess, Error> {
     let program = find("containerd").ok_or(Error::Missing)?;
-    let log_path = options.root.join("containerd.log");
+    let log_path = options.log_file();
     let log = fs::OpenOptions::new().create(true).append(true).open(&log_path);
     let log = log.map_err(io_error(format!("opening {}", log_path.display())))?;
     let errors = log.try_clone().map_err(io_error("opening the log twice"))?;
@@ -321,7 +331,7 @@ async fn wait_ready(
     remote: &RemoteRuntime,
     process: &ContainerdProcess,
 ) -> Result<(), Error> {
-    let log = options.root.join("containerd.log");
+    let log = options.log_file();
     let answers = async {
         let mut backoff = Backoff::new(READY_FIRST, Duration::from_millis(100));
         while remote.version().await.is_err() {
