@@ -13,6 +13,7 @@ use kubelet_base::reasons::{EVICTED, PodFailure};
 use kubelet_base::resources;
 use kubelet_base::warn_once;
 
+use crate::cgroups::CounterSet;
 use crate::kubelet::Kubelet;
 use crate::pressure::{EvictionTrigger, PressureVerdict};
 use crate::thresholds::{self, EvictionSignal, ResourceShortage, SignalObservation};
@@ -104,7 +105,8 @@ fn may_go(pod: &Pod) -> bool {
 /// The usage of the scarce resource, by pod uid.
 async fn usage(kubelet: &Arc<Kubelet>, pods: &[Arc<Pod>], signal: EvictionSignal) -> HashMap<String, u64> {
     if signal == EvictionSignal::PidAvailable {
-        let tasks = |pod: &Pod| kubelet.cgroups.counters(&kubelet.cgroups.pod_path(pod)).threads.unwrap_or(0);
+        let tasks =
+            |pod: &Pod| kubelet.cgroups.counters(&kubelet.cgroups.pod_path(pod), CounterSet::All).threads.unwrap_or(0);
         return pods.iter().map(|pod| (pod.uid().to_owned(), tasks(pod))).collect();
     }
 

@@ -4,9 +4,14 @@ use std::path::Path;
 
 /// Version 1 shows the lack of a memory limit as a number above this one.
 const UNLIMITED: u64 = 1 << 62;
+const USAGE_FILES: [&str; 6] =
+    ["cpu.stat", "cpuacct.usage", "memory.stat", "memory.current", "memory.usage_in_bytes", "memory.swap.current"];
+/// Version 1 lacks these.
+const UNIFIED_FILES: [&str; 7] =
+    ["cpu.max", "cpu.weight", "memory.events", "memory.current", "memory.peak", "memory.max", "memory.swap.current"];
 
 /// A field is `None` if the kernel lacks it, or if the group has no such limit.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct CgroupCounters {
     pub cpu_nanos: Option<u64>,
     pub user_nanos: Option<u64>,
@@ -36,14 +41,37 @@ pub struct CgroupCounters {
     pub processes: Vec<u32>,
 }
 
+/// Each file costs five system calls, and a node has three groups for each pod.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum CounterSet {
+    /// CPU time and memory.
+    Usage,
+    Processes,
+    All,
+}
+
+impl CounterSet {
+    fn has(self, file: &str) -> bool {
+        match self {
+            Self::Usage => USAGE_FILES.contains(&file),
+            Self::Processes => file == "cgroup.procs",
+            Self::All => true,
+        }
+    }
+}
+
 impl CgroupCounters {
     /// Reads the group below `root`. Version 2 has one directory for all controllers, version 1 one for each.
-    pub fn read(root: &Path, group: &str) -> Self {
+    pub fn read(root: &Path, group: &str, wanted: CounterSet) -> Self {
         let below = group.trim_start_matches('/');
+        let is_unified = root.join("cgroup.controllers").exists();
         let text = |file: &str| {
+            if !wanted.has(file) || !is_unified && UNIFIED_FILES.contains(&file) {
+                return String::new();
+            }
             let controller = if file == "cgroup.procs" { "cpu" } else { file.split('.').next().unwrap_or_default() };
-            let read = |directory: &Path| std::fs::read_to_string(directory.join(below).join(file));
-            read(root).or_else(|_| read(&root.join(controller))).unwrap_or_default()
+            let directory = if is_unified { root.join(below) } else { root.join(controller).join(below) };
+            std::fs::read_to_string(directory.join(file)).unwrap_or_default()
         };
         let number = |file: &str| text(file).trim().parse::<u64>().ok();
 
@@ -104,7 +132,7 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, lines.replace(',', "\n") + "\n").unwrap();
         }
-        CgroupCounters::read(root.path(), "/c")
+        CgroupCounters::read(root.path(), "/c", CounterSet::All)
     }
 
     #[test]
@@ -124,6 +152,7 @@ mod tests {
             ("pids/c/pids.current", "12"),
         ]);
         let new = read(&[
+            ("cgroup.controllers", ""),
             ("c/cpu.stat", "usage_usec 30000,user_usec 20000,nr_periods 3,nr_throttled 4,throttled_usec 9"),
             ("c/cpu.max", "50000 100000"),
             ("c/cpu.weight", "1"),
@@ -143,7 +172,9 @@ mod tests {
     #[test]
     fn each_spelling_of_no_limit_is_none() {
         let old = [("cpu/c/cpu.cfs_quota_us", "-1"), ("memory/c/memory.limit_in_bytes", "9223372036854771712")];
-        for counters in [read(&old), read(&[("c/cpu.max", "max 100000"), ("c/memory.max", "max")])] {
+        for counters in
+            [read(&old), read(&[("cgroup.controllers", ""), ("c/cpu.max", "max 100000"), ("c/memory.max", "max")])]
+        {
             assert_eq!((counters.quota_micros, counters.memory_limit), (None, None));
         }
     }

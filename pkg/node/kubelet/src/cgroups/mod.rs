@@ -19,7 +19,7 @@ use kubelet_base::resources;
 use component_base::task;
 use slices::SystemdSlices;
 
-pub use counters::CgroupCounters;
+pub use counters::{CgroupCounters, CounterSet};
 
 pub const ROOT: &str = "/sys/fs/cgroup";
 /// The version 1 controllers that have pod groups; runc creates the directories of the others itself.
@@ -127,8 +127,8 @@ impl CgroupManager {
         format!("/{}", self.class_group(QosClass::Guaranteed).trim_start_matches('/'))
     }
 
-    pub fn counters(&self, path: &str) -> CgroupCounters {
-        CgroupCounters::read(&self.root, path)
+    pub fn counters(&self, path: &str, wanted: CounterSet) -> CgroupCounters {
+        CgroupCounters::read(&self.root, path, wanted)
     }
 
     fn pod_group(&self, class: QosClass, uid: &str) -> String {
@@ -169,7 +169,7 @@ impl CgroupManager {
 
     /// The memory of all pods that the kernel cannot simply take back.
     pub fn working_set_of_pods(&self) -> Option<u64> {
-        self.counters(&self.top_path()).working_set
+        self.counters(&self.top_path(), CounterSet::Usage).working_set
     }
 
     /// Creates the top-level groups.

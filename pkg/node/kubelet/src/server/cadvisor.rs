@@ -15,10 +15,11 @@ use self::families::announce;
 use self::groups::{GroupKind, MeasuredGroup};
 use super::disk_io;
 use super::stats::{StatsProvider, labels};
+use crate::cgroups::CounterSet;
 use crate::kubelet::Kubelet;
 
 pub async fn render(kubelet: &Arc<Kubelet>, stats: &StatsProvider) -> String {
-    let (groups, has_failed) = groups::measure(kubelet, stats).await;
+    let (groups, has_failed) = groups::measure(kubelet, stats, CounterSet::All).await;
     let mut out = String::new();
     for (name, help, read) in families::OF_GROUPS {
         let more: &[_] = if *name == families::CPU.0 { &[("cpu", "total")] } else { &[] };
@@ -51,17 +52,15 @@ impl<'a> FamilyWriter<'a> {
     /// Writes a series with the labels of the group and `more`, if there is a value.
     fn write(&mut self, group: &MeasuredGroup, more: &[(&str, &str)], value: Option<impl Display>) {
         let Some(value) = value else { return };
-        let mut pairs = vec![
-            ("container", group.container.as_str()),
-            ("id", &group.path),
-            ("image", &group.image),
-            ("name", &group.runtime_id),
-            ("namespace", &group.namespace),
-            ("pod", &group.pod),
-        ];
-        pairs.extend(more);
-        pairs.sort();
-        let _ = writeln!(self.out, "{}{} {value} {}", self.name, labels(&pairs), group.at.as_millisecond());
+        let more = Vec::from_iter(more.iter().map(|(name, value)| (*name, format!("{value:?}"))));
+        let mut pairs = Vec::from_iter(group.labels().iter().chain(&more));
+        pairs.sort_by_key(|(name, _)| *name);
+
+        self.out.push_str(&self.name);
+        for (number, (name, value)) in pairs.into_iter().enumerate() {
+            self.out.extend([if number == 0 { "{" } else { "," }, *name, "=", value.as_str()]);
+        }
+        let _ = writeln!(self.out, "}} {value} {}", group.at.as_millisecond());
     }
 }
 

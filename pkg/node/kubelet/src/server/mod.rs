@@ -18,6 +18,7 @@ mod query;
 mod responses;
 mod routes;
 mod running_pods;
+mod samples;
 mod spdy;
 mod stats;
 mod stream;

@@ -1,55 +1,30 @@
-//! Resource usage of pods: the runtime's samples, and `/stats/summary`.
+//! `/stats/summary`, and the usage of the node and of volumes.
 
-use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cri::v1;
 use jiff::Timestamp;
-use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use kubelet_volumes::volumes::{ClaimedVolume, VolumeUsage};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use super::samples::{ContainerSample, ContainerSampler, rate};
+use crate::cgroups::CounterSet;
 use crate::kubelet::Kubelet;
-use crate::runtime::observe;
 
 /// Remembers CPU counters, to compute the current usage.
 pub struct StatsProvider {
-    /// The last sample of each container, by its id.
-    before: Mutex<HashMap<String, EarlierSample>>,
+    pub(super) containers: ContainerSampler,
     /// The time and the CPU counter of the whole node.
     node_before: Mutex<(Instant, u64)>,
 }
 
-#[derive(Clone, Copy)]
-struct EarlierSample {
-    at: i64,
-    cpu_total: u64,
-    started: Option<Timestamp>,
-}
-
 impl Default for StatsProvider {
     fn default() -> Self {
-        Self { before: Mutex::default(), node_before: Mutex::new((Instant::now(), node().cpu_total)) }
+        Self { containers: ContainerSampler::default(), node_before: Mutex::new((Instant::now(), node().cpu_total)) }
     }
-}
-
-pub(super) struct ContainerSample {
-    pub id: String,
-    pub uid: String,
-    pub container: String,
-    pub at: i64,
-    pub cpu_total: u64,
-    pub cpu_now: Option<u64>,
-    pub working_set: u64,
-    pub usage: u64,
-    pub rss: u64,
-    pub page_faults: u64,
-    pub rootfs: u64,
-    pub started: Option<Timestamp>,
 }
 
 pub(super) struct NodeSample {
@@ -60,62 +35,10 @@ pub(super) struct NodeSample {
     pub swap_used: u64,
 }
 
-fn value(number: &Option<v1::UInt64Value>) -> u64 {
-    number.as_ref().map_or(0, |v| v.value)
-}
-
 impl StatsProvider {
-    pub(super) async fn samples(&self, kubelet: &Arc<Kubelet>) -> Result<Vec<ContainerSample>, cri::Error> {
-        let stats = kubelet.runtime.list_container_stats().await?;
-        let before = self.before.lock().clone();
-        let mut samples: Vec<ContainerSample> = stats
-            .into_iter()
-            .filter_map(|stats| {
-                let attributes = stats.attributes?;
-                let label = |key: &str| attributes.labels.get(key).cloned().unwrap_or_default();
-                let cpu = stats.cpu.unwrap_or_default();
-                let memory = stats.memory.unwrap_or_default();
-                if cpu.timestamp == 0 {
-                    // The container has exited but is still listed.
-                    return None;
-                }
-                let total = value(&cpu.usage_core_nano_seconds);
-                let earlier = before.get(&attributes.id);
-                let cpu_now = cpu
-                    .usage_nano_cores
-                    .map(|v| v.value)
-                    .or_else(|| rate(earlier?.cpu_total, total, cpu.timestamp - earlier?.at));
-                Some(ContainerSample {
-                    id: attributes.id.clone(),
-                    uid: label(names::POD_UID),
-                    container: label(names::CONTAINER_NAME),
-                    at: cpu.timestamp,
-                    cpu_total: total,
-                    cpu_now,
-                    working_set: value(&memory.working_set_bytes),
-                    usage: value(&memory.usage_bytes),
-                    rss: value(&memory.rss_bytes),
-                    page_faults: value(&memory.page_faults),
-                    rootfs: stats.writable_layer.as_ref().map_or(0, |l| value(&l.used_bytes)),
-                    started: earlier.and_then(|earlier| earlier.started),
-                })
-            })
-            .collect();
-
-        for sample in samples.iter_mut().filter(|sample| sample.started.is_none()) {
-            let status = kubelet.runtime.container_status(&sample.id).await;
-            sample.started = status.ok().and_then(|status| observe::nanoseconds(status.started_at));
-        }
-        let remembered = |s: &ContainerSample| {
-            (s.id.clone(), EarlierSample { at: s.at, cpu_total: s.cpu_total, started: s.started })
-        };
-        *self.before.lock() = samples.iter().map(remembered).collect();
-        Ok(samples)
-    }
-
     /// The Summary API.
     pub async fn summary(&self, kubelet: &Arc<Kubelet>) -> Value {
-        let mut samples = self.samples(kubelet).await.unwrap_or_default();
+        let samples = self.containers.samples(kubelet, CounterSet::Usage).await.unwrap_or_default();
         let node = node();
         let now = Timestamp::now();
         let time = apimachinery::time::format(now);
@@ -123,13 +46,12 @@ impl StatsProvider {
         let mut pods = Vec::new();
         for pod in kubelet.pods() {
             let status = kubelet.statuses.get(pod.uid());
-            let mine: Vec<&mut ContainerSample> = samples.iter_mut().filter(|s| s.uid == pod.uid()).collect();
-            let cpu: u64 = mine.iter().filter_map(|s| s.cpu_now).sum();
-            let total: u64 = mine.iter().map(|s| s.cpu_total).sum();
-            let working_set: u64 = mine.iter().map(|s| s.working_set).sum();
-            let usage: u64 = mine.iter().map(|s| s.usage).sum();
-            let rss: u64 = mine.iter().map(|s| s.rss).sum();
-            let containers: Vec<Value> = mine.into_iter().map(|s| container_summary(s, &time)).collect();
+            let mine = Vec::from_iter(samples.iter().filter(|s| s.uid == pod.uid()));
+            let sum = |read: fn(&ContainerSample) -> Option<u64>| mine.iter().copied().filter_map(read).sum::<u64>();
+            let (cpu, total) = (sum(|s| s.cpu_now), sum(|s| s.counters.cpu_nanos));
+            let working_set = sum(|s| s.counters.working_set);
+            let (usage, rss) = (sum(|s| s.counters.memory), sum(|s| s.counters.rss));
+            let containers: Vec<Value> = mine.iter().map(|s| container_summary(s, &time)).collect();
             let own = volumes.iter().filter(|(claimed, _)| claimed.uid == pod.uid());
             let volumes: Vec<Value> = own.map(|(claimed, found)| volume_summary(claimed, found, &time)).collect();
             pods.push(json!({
@@ -144,7 +66,7 @@ impl StatsProvider {
         let disk = kubelet_base::machine::file_system(&kubelet.config.root_dir);
         let fs = disk.map(|disk| disk_summary(&disk.into(), &time));
         let (then, earlier) = std::mem::replace(&mut *self.node_before.lock(), (Instant::now(), node.cpu_total));
-        let cpu_now = rate(earlier, node.cpu_total, i64::try_from(then.elapsed().as_nanos()).unwrap_or(i64::MAX));
+        let cpu_now = rate(earlier, node.cpu_total, then.elapsed());
         json!({
             "node": {
                 "nodeName": kubelet.config.node_name,
@@ -200,20 +122,17 @@ pub async fn volume_metrics(kubelet: &Kubelet) -> String {
     out
 }
 
-fn container_summary(s: &mut ContainerSample, time: &str) -> Value {
+fn container_summary(s: &ContainerSample, time: &str) -> Value {
+    let c = &s.counters;
+    let [working_set, usage, rss, page_faults] =
+        [c.working_set, c.memory, c.rss, c.page_faults].map(Option::unwrap_or_default);
     json!({
         "name": s.container,
         "startTime": s.started.map(apimachinery::time::format),
-        "cpu": {"time": time, "usageNanoCores": s.cpu_now, "usageCoreNanoSeconds": s.cpu_total},
-        "memory": {"time": time, "workingSetBytes": s.working_set, "usageBytes": s.usage, "rssBytes": s.rss, "pageFaults": s.page_faults},
-        "rootfs": {"time": time, "usedBytes": s.rootfs},
+        "cpu": {"time": time, "usageNanoCores": s.cpu_now, "usageCoreNanoSeconds": c.cpu_nanos},
+        "memory": {"time": time, "workingSetBytes": working_set, "usageBytes": usage, "rssBytes": rss, "pageFaults": page_faults},
+        "rootfs": {"time": time, "usedBytes": s.writable_layer},
     })
-}
-
-/// CPU usage in nanoseconds per second.
-fn rate(before: u64, now: u64, nanoseconds: i64) -> Option<u64> {
-    let passed = u128::try_from(nanoseconds).ok().filter(|n| *n > 0)?;
-    u64::try_from(u128::from(now.saturating_sub(before)) * 1_000_000_000 / passed).ok()
 }
 
 pub(super) fn node() -> NodeSample {

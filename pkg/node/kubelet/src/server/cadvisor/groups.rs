@@ -1,5 +1,6 @@
 //! Measures the cgroups that have metrics: the machine, all pods together, each pod and each container.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use component_base::task;
@@ -9,10 +10,11 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 
-use crate::cgroups::CgroupCounters;
+use crate::cgroups::{CgroupCounters, CounterSet};
 use crate::config::RuntimeChoice;
 use crate::kubelet::Kubelet;
-use crate::server::stats::{self, ContainerSample, StatsProvider};
+use crate::server::samples::ContainerSample;
+use crate::server::stats::{self, StatsProvider};
 
 /// A container's cgroup goes with it. Its count of kills stays this long, so that a scrape sees it rise.
 const KILL_SHOWN: SignedDuration = SignedDuration::from_mins(5);
@@ -46,11 +48,29 @@ pub struct MeasuredGroup {
     /// A directory of `/proc` that shows the network interfaces of this group.
     pub network: Option<String>,
     pub counters: CgroupCounters,
+    /// See [`Self::labels`].
+    labels: OnceCell<[(&'static str, String); 6]>,
 }
 
 impl MeasuredGroup {
     fn new(kind: GroupKind, path: String) -> Self {
         Self { kind, path, at: Timestamp::now(), ..Self::default() }
+    }
+
+    /// Each name with its quoted value. A group has about 40 series, so it quotes them once.
+    pub fn labels(&self) -> &[(&'static str, String)] {
+        self.labels.get_or_init(|| {
+            let Self { container, path, image, runtime_id, namespace, pod, .. } = self;
+            [
+                ("container", container),
+                ("id", path),
+                ("image", image),
+                ("name", runtime_id),
+                ("namespace", namespace),
+                ("pod", pod),
+            ]
+            .map(|(name, value)| (name, format!("{value:?}")))
+        })
     }
 
     pub fn has_usage(&self) -> bool {
@@ -59,18 +79,18 @@ impl MeasuredGroup {
 }
 
 /// Also returns whether the runtime has failed to answer.
-pub async fn measure(kubelet: &Arc<Kubelet>, stats: &StatsProvider) -> (Vec<MeasuredGroup>, bool) {
-    let answers = tokio::try_join!(stats.samples(kubelet), kubelet.runtime.list_pod_sandboxes(None));
+pub async fn measure(kubelet: &Arc<Kubelet>, stats: &StatsProvider, wanted: CounterSet) -> (Vec<MeasuredGroup>, bool) {
+    let answers = tokio::try_join!(stats.containers.samples(kubelet, wanted), kubelet.runtime.list_pod_sandboxes(None));
     let has_failed = answers.is_err();
     let (samples, sandboxes) = answers.unwrap_or_default();
 
     let kubelet = kubelet.clone();
     let reading = task::spawn_blocking(move || {
         let mut all_pods = MeasuredGroup::new(GroupKind::AllPods, kubelet.cgroups.top_path());
-        all_pods.counters = kubelet.cgroups.counters(&all_pods.path);
-        let mut groups = vec![machine(&kubelet), all_pods];
+        all_pods.counters = kubelet.cgroups.counters(&all_pods.path, wanted);
+        let mut groups = vec![machine(&kubelet, wanted), all_pods];
         for pod in kubelet.pods() {
-            groups.extend(PodMeter { kubelet: &kubelet, pod: &pod }.groups(&samples, &sandboxes));
+            groups.extend(PodMeter { kubelet: &kubelet, pod: &pod, wanted }.groups(&samples, &sandboxes));
         }
         groups
     });
@@ -78,9 +98,9 @@ pub async fn measure(kubelet: &Arc<Kubelet>, stats: &StatsProvider) -> (Vec<Meas
 }
 
 /// The root group of version 2 lacks most files, so the totals come from `/proc`.
-fn machine(kubelet: &Kubelet) -> MeasuredGroup {
+fn machine(kubelet: &Kubelet, wanted: CounterSet) -> MeasuredGroup {
     let node = stats::node();
-    let root = kubelet.cgroups.counters("/");
+    let root = kubelet.cgroups.counters("/", wanted);
     let working_set = node.memory_total.saturating_sub(node.memory_available);
     let counters = CgroupCounters {
         cpu_nanos: Some(node.cpu_total),
@@ -101,6 +121,7 @@ fn machine(kubelet: &Kubelet) -> MeasuredGroup {
 struct PodMeter<'a> {
     kubelet: &'a Kubelet,
     pod: &'a Pod,
+    wanted: CounterSet,
 }
 
 impl PodMeter<'_> {
@@ -120,10 +141,10 @@ impl PodMeter<'_> {
         if let Some(sandbox) = ready {
             let path = self.kubelet.cgroups.pod_path(self.pod);
             groups.push(MeasuredGroup {
-                counters: self.kubelet.cgroups.counters(&path),
+                counters: self.kubelet.cgroups.counters(&path, self.wanted),
                 ..self.group(GroupKind::Pod, path)
             });
-            if !self.pod.host_network() {
+            if self.wanted == CounterSet::All && !self.pod.host_network() {
                 groups.push(self.sandbox(&sandbox.id));
             }
         }
@@ -148,18 +169,14 @@ impl PodMeter<'_> {
         }
     }
 
-    /// The runtime's numbers come first, because it also knows containers in virtual machines.
     fn container(&self, sample: &ContainerSample) -> MeasuredGroup {
-        let group = self.group_of_runtime(GroupKind::Container, &sample.container, &sample.id);
-        let counters = CgroupCounters {
-            cpu_nanos: Some(sample.cpu_total),
-            memory: Some(sample.usage),
-            working_set: Some(sample.working_set),
-            rss: Some(sample.rss),
-            ..self.kubelet.cgroups.counters(&group.path)
-        };
-        let at = Timestamp::from_nanosecond(sample.at.into()).unwrap_or(group.at);
-        MeasuredGroup { at, started: sample.started, writable_layer: Some(sample.rootfs), counters, ..group }
+        MeasuredGroup {
+            at: sample.at,
+            started: sample.started,
+            writable_layer: Some(sample.writable_layer),
+            counters: sample.counters.clone(),
+            ..self.group_of_runtime(GroupKind::Container, &sample.container, &sample.id)
+        }
     }
 
     fn sandbox(&self, id: &str) -> MeasuredGroup {
@@ -169,7 +186,8 @@ impl PodMeter<'_> {
             // Only that runtime knows the name. Dashboards just ask that there is one.
             RuntimeChoice::Endpoint(_) => "pause",
         };
-        let network = self.kubelet.cgroups.counters(&group.path).processes.first().map(u32::to_string);
+        let network =
+            self.kubelet.cgroups.counters(&group.path, CounterSet::Processes).processes.first().map(u32::to_string);
         MeasuredGroup { image: chosen.to_owned(), network, ..group }
     }
 

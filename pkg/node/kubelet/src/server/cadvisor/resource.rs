@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::families::{self, Family, announce};
 use super::groups::{self, GroupKind};
+use crate::cgroups::CounterSet;
 use crate::kubelet::Kubelet;
 use crate::server::stats::{StatsProvider, labels};
 
@@ -15,7 +16,7 @@ const FAMILIES: [Family; 4] =
     [families::CPU, families::WORKING_SET, families::START, ("swap_usage_bytes", families::SWAP.1, families::SWAP.2)];
 
 pub async fn render(kubelet: &Arc<Kubelet>, stats: &StatsProvider) -> String {
-    let (groups, has_failed) = groups::measure(kubelet, stats).await;
+    let (groups, has_failed) = groups::measure(kubelet, stats, CounterSet::Usage).await;
     let mut out = String::new();
     for (kind, level) in LEVELS {
         for (name, help, read) in FAMILIES {
