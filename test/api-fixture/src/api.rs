@@ -23,9 +23,10 @@ use tower::Service as _;
 
 use crate::PATIENCE;
 use crate::answers::{Answer, Events};
-use crate::host::{FakeHost, FakeSnapshots};
+use crate::host::{FakeHost, FakeMemory, FakeSnapshots};
 
 pub struct Api {
+    pub memory: Arc<FakeMemory>,
     /// Whether the process around the server has finished its start.
     pub process_has_started: Arc<AtomicBool>,
     pub server: Server,
@@ -115,6 +116,7 @@ impl Api {
         let admission =
             Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default()).unwrap());
         let process_has_started = Arc::new(AtomicBool::new(true));
+        let memory = Arc::new(FakeMemory::default());
         let config = Config {
             registry,
             authenticator: Arc::new(authenticator),
@@ -140,16 +142,18 @@ impl Api {
                 has_started: process_has_started.clone(),
             })),
             snapshots: Some(Arc::new(FakeSnapshots)),
+            memory: memory.clone(),
         };
         let front = pki.authority(pki::CaRole::RequestHeader).issue_client("system:auth-proxy", &[]).unwrap();
         let server = Server::new(config, shutdown.clone()).fronting(pki::TlsIdentity::new(&front).unwrap());
-        Self { process_has_started, server, pki, user: masters, shutdown, _dir: dir }
+        Self { process_has_started, memory, server, pki, user: masters, shutdown, _dir: dir }
     }
 
     /// The same server with another user.
     pub fn as_user(&self, user: UserInfo) -> Self {
         Self {
             process_has_started: self.process_has_started.clone(),
+            memory: self.memory.clone(),
             server: self.server.clone(),
             pki: self.pki.clone(),
             user,

@@ -1,7 +1,7 @@
 //! Stand-ins for the process around the server.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use admin_api::servers::ServerList;
@@ -117,5 +117,22 @@ impl apiserver::snapshots::SnapshotService for FakeSnapshots {
 
     async fn delete(&self, _: &str) -> apimachinery::ApiResult<()> {
         Ok(())
+    }
+}
+
+/// Has room until a test says otherwise.
+#[derive(Default)]
+pub struct FakeMemory {
+    pub is_short: AtomicBool,
+    pub times_given_back: AtomicUsize,
+}
+
+impl apiserver::ProcessMemory for FakeMemory {
+    fn room(&self) -> usize {
+        if self.is_short.load(Ordering::Relaxed) { 0 } else { usize::MAX }
+    }
+
+    fn give_back(&self) {
+        self.times_given_back.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 pub use answers::{Answer, Events};
 pub use api::Api;
+pub use host::FakeMemory;
 use serde_json::Value;
 pub use waiting::until;
 

@@ -39,6 +39,7 @@ pub use admit::ChainHook;
 pub use connections::ConnectionLimits;
 pub use controllers::SELECTOR as SERVER_LEASES;
 pub use outbound::{KubeletDialer, OutboundClient, webhook_path};
+pub use requests::memory::ProcessMemory;
 pub use requests::pipeline::RepairRequest;
 pub use server::{InProcess, Server};
 pub use state::joining::ClusterAdminApi;

@@ -48,6 +48,7 @@ pub use call::{
     QuotaCharge, WriteCall,
 };
 pub use delete::DeleteOutcome;
+pub use forms::current as current_form;
 pub use keys::{SECRETS as SECRET_KEYS, VITAL as VITAL_KEYS, split as split_key};
 pub use list::{ListError, ListPage, ListQuery, ResourceVersionMatch};
 pub use managed::{ApplyRequest, Check};

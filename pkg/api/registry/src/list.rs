@@ -87,7 +87,7 @@ pub struct ListQuery {
     pub version_match: ResourceVersionMatch,
     /// Whether the request has `sendInitialEvents`, which only watches accept.
     pub initial_events: bool,
-    /// Returns the objects as they are stored, even if they lack fields.
+    /// Returns the objects as they are stored, even if they lack fields: see [`crate::current_form`].
     pub as_stored: bool,
 }
 

@@ -163,8 +163,7 @@ impl Registry {
         // The prefix of one object may match other names too, so the selection is applied as well.
         let page = self.storage.list(prefix, &ListOptions { at, ..ListOptions::default() }).map_err(from_storage)?;
         let items = page.items.into_iter().filter(|object| query.selection.matches(resource, object));
-        let items = items.map(|object| if query.as_stored { Ok(object) } else { forms::current(resource, object) });
-        Ok((items.collect::<ApiResult<_>>()?, page.revision.get()))
+        Ok((items.collect(), page.revision.get()))
     }
 }
 
@@ -246,7 +245,7 @@ impl Stream for Watch {
             return Poll::Ready(None);
         }
         if let Some(object) = this.initial.pop_front() {
-            return Poll::Ready(Some(Ok(WatchEvent::Change { kind: EventType::Added, object })));
+            return Poll::Ready(Some(this.current(WatchEvent::Change { kind: EventType::Added, object })));
         }
         if let Some(revision) = this.initial_end.take() {
             return Poll::Ready(Some(Ok(WatchEvent::Bookmark { revision, initial_end: true })));

@@ -132,7 +132,7 @@ async fn serve(node: &LocalNode, checked: CheckedNode, joined: JoinedNode, serve
         };
         components::start(checked, node, addresses, clients, tls, &shutdown)?;
     }
-    memory::purge_regularly(&connections);
+    memory::purge_regularly(&connections, || {});
     service::notify("READY=1");
 
     let as_copy = async {

@@ -1,5 +1,7 @@
-//! Returns freed memory to the kernel. By itself, jemalloc does so only while the program allocates.
+//! How much memory this process can still take, and how it returns freed memory to the kernel. By itself, jemalloc does that
+//! only while the program allocates.
 
+use std::path::Path;
 use std::ptr::null_mut;
 use std::time::Duration;
 
@@ -9,22 +11,29 @@ use component_base::clock::until_beat;
 /// Startup is over after this time.
 const FIRST: Duration = Duration::from_secs(30);
 const EVERY: Duration = Duration::from_secs(60);
+/// Version 1 of cgroups shows the lack of a limit as a number above this one.
+const UNLIMITED: usize = 1 << 62;
 
-/// Purges the allocator's arenas after the start, and then every minute.
-pub fn purge_regularly(shutdown: &Shutdown) {
+/// Calls `drop_caches` and purges the allocator's arenas after the start, and then every minute.
+pub fn purge_regularly(shutdown: &Shutdown, drop_caches: fn()) {
     let stop = shutdown.clone();
     shutdown.spawn(async move {
         let mut pause = FIRST;
         while stop.race(tokio::time::sleep(pause)).await.is_some() {
-            if let Err(error) = purge() {
-                tracing::debug!(%error, "cannot return freed memory");
-            }
+            drop_caches();
+            purge();
             pause = until_beat(EVERY);
         }
     });
 }
 
-fn purge() -> std::io::Result<()> {
+pub fn purge() {
+    if let Err(error) = purge_arenas() {
+        tracing::debug!(%error, "cannot return freed memory");
+    }
+}
+
+fn purge_arenas() -> std::io::Result<()> {
     // 4096 stands for all arenas.
     // SAFETY: The name ends with a zero byte, and this command neither takes nor returns a value.
     #[allow(unsafe_code)]
@@ -33,10 +42,69 @@ fn purge() -> std::io::Result<()> {
     if code == 0 { Ok(()) } else { Err(std::io::Error::from_raw_os_error(code)) }
 }
 
+/// The bytes until the machine, the cgroup of this process or one above it is full. The page cache counts as free.
+pub fn room() -> usize {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let machine = field(&read("/proc/meminfo"), "MemAvailable:").map(|kib| kib.saturating_mul(1024));
+    let groups = room_in_cgroups(Path::new(crate::cgroups::ROOT), &read("/proc/self/cgroup"));
+    machine.into_iter().chain(groups).min().unwrap_or(usize::MAX)
+}
+
+/// `membership` is the text of `/proc/self/cgroup`.
+fn room_in_cgroups(root: &Path, membership: &str) -> Option<usize> {
+    let group_after = |start| membership.lines().find_map(|line| line.split_once(':')?.1.strip_prefix(start));
+    let (root, group, [limit, usage], prefix) = match group_after("memory:/") {
+        Some(group) => (root.join("memory"), group, ["memory.limit_in_bytes", "memory.usage_in_bytes"], "total_"),
+        None => (root.to_owned(), group_after(":/")?, ["memory.max", "memory.current"], ""),
+    };
+
+    let room_in = |group: &Path| {
+        let read = |file| std::fs::read_to_string(root.join(group).join(file)).ok();
+        let number = |file| read(file)?.trim().parse::<usize>().ok();
+        let limit = number(limit).filter(|limit| *limit < UNLIMITED)?;
+        let counters = read("memory.stat")?;
+        let cache = ["active_file", "inactive_file"].map(|name| field(&counters, &format!("{prefix}{name}")));
+        Some(limit.saturating_sub(number(usage)?.saturating_sub(cache.into_iter().flatten().sum())))
+    };
+    Path::new(group).ancestors().filter_map(room_in).min()
+}
+
+/// The number after the first word of a line.
+fn field(text: &str, name: &str) -> Option<usize> {
+    let mut lines = text.lines().map(str::split_whitespace);
+    lines.find_map(|mut words| words.next().filter(|first| *first == name).and_then(|_| words.next()?.parse().ok()))
+}
+
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn the_allocator_knows_the_command() {
-        super::purge().unwrap();
+        purge_arenas().unwrap();
+    }
+
+    #[test]
+    fn the_fullest_cgroup_decides_and_its_cache_is_free() {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in [
+            ("a/memory.max", "100"),
+            ("a/memory.current", "90"),
+            ("a/memory.stat", "anon 60\ninactive_file 20\nactive_file 5"),
+            ("a/b/memory.max", "max"),
+            ("memory/c/memory.limit_in_bytes", "9223372036854771712"),
+            ("memory/c/d/memory.limit_in_bytes", "50"),
+            ("memory/c/d/memory.usage_in_bytes", "50"),
+            ("memory/c/d/memory.stat", "active_file 1\ntotal_active_file 7"),
+        ] {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+
+        let room = |membership| room_in_cgroups(root.path(), membership);
+        assert_eq!(room("0::/a/b\n"), Some(35));
+        assert_eq!(room("5:cpu:/\n4:memory:/c/d\n0::/a/b\n"), Some(7));
+        assert_eq!(room("4:memory:/c\n"), None);
     }
 }

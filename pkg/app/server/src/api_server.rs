@@ -117,7 +117,21 @@ pub fn single_server(
         service_address: *options.network.service_addresses().primary(),
         joining: None,
         snapshots: None,
+        memory: Arc::new(ServerMemory),
     })
+}
+
+struct ServerMemory;
+
+impl apiserver::ProcessMemory for ServerMemory {
+    fn room(&self) -> usize {
+        host::memory::room()
+    }
+
+    fn give_back(&self) {
+        storage::drop_cached_forms();
+        host::memory::purge();
+    }
 }
 
 fn build_registry(server: &ServerOptions, storage: Storage) -> anyhow::Result<Arc<Registry>> {

@@ -168,7 +168,7 @@ impl RunningServer<'_> {
     fn start_data_plane(&self, node: Option<CheckedNode>) -> anyhow::Result<()> {
         let shutdown = &self.stages.loops;
         keys::keep_renewed(self.context, shutdown);
-        memory::purge_regularly(shutdown);
+        memory::purge_regularly(shutdown, storage::drop_cached_forms);
         if !self.node.is_disabled("peer-checks") {
             self.links.start(self.storage, shutdown);
         }

@@ -4,7 +4,7 @@
 //! An encrypted body is `sealed:`, the revision, `:`, and a text of [`SecretKeys`]. That text has the offset of the
 //! revision in the object (4 bytes, little-endian) and the object, and is bound to the object's key.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use mvcc::{Operation, Record};
 use pki::SecretKeys;
@@ -57,34 +57,47 @@ impl Encryption {
         Ok(())
     }
 
-    /// The object of a record. If that cannot be decrypted, its body is no JSON: clients must get an error, not an empty
-    /// or missing object.
+    /// The object of a record, which is decrypted when its body is first read. If that fails, the body is no JSON: clients
+    /// must get an error, not an empty or missing object.
     pub fn open(&self, record: Arc<Record>) -> StoredObject {
-        let plain = encrypted(&record).and_then(|text| self.decrypt(&record, text));
-        opened(record, plain)
+        self.open_with(record, false)
     }
 
     /// Like [`Self::open`], for a record that many watchers read: only the first one decrypts it.
     pub(crate) fn open_shared(&self, record: Arc<Record>) -> StoredObject {
-        let plain = encrypted(&record).and_then(|text| {
-            let decrypt = || self.decrypt(&record, text);
-            RecordForms::of(&record).map_or_else(decrypt, |forms| forms.plaintext(decrypt))
-        });
-        opened(record, plain)
+        self.open_with(record, true)
     }
 
-    fn decrypt(&self, record: &Record, text: &[u8]) -> Option<Arc<Record>> {
-        let plain = self.keys.decrypt(record.key(), text).inspect_err(|error| {
+    fn open_with(&self, record: Arc<Record>, is_shared: bool) -> StoredObject {
+        let sealed =
+            encrypted(&record).map(|_| SealedBody { keys: self.keys.clone(), is_shared, plain: OnceLock::new() });
+        StoredObject::with_seal(record, sealed)
+    }
+}
+
+/// What opens an encrypted record. A clone from before the first read decrypts for itself, and so frees its own copy.
+#[derive(Clone, Debug)]
+pub(crate) struct SealedBody {
+    keys: SecretKeys,
+    is_shared: bool,
+    plain: OnceLock<Arc<Record>>,
+}
+
+impl SealedBody {
+    /// The decrypted record, or `record` itself if that cannot be decrypted.
+    pub(crate) fn open(&self, record: &Arc<Record>) -> &Arc<Record> {
+        self.plain.get_or_init(|| {
+            let forms = if self.is_shared { RecordForms::of(record) } else { None };
+            let plain = forms.map_or_else(|| self.decrypt(record), |forms| forms.plaintext(|| self.decrypt(record)));
+            plain.unwrap_or_else(|| record.clone())
+        })
+    }
+
+    fn decrypt(&self, record: &Record) -> Option<Arc<Record>> {
+        let plain = self.keys.decrypt(record.key(), encrypted(record)?).inspect_err(|error| {
             tracing::error!(key = %String::from_utf8_lossy(record.key()), error = error.to_string(), "cannot decrypt a stored object");
         });
         let (stamp_at, body) = plain.as_deref().ok()?.split_first_chunk()?;
         Some(Arc::new(record.rewritten(record.attributes(), body, u32::from_le_bytes(*stamp_at) as usize)))
-    }
-}
-
-fn opened(record: Arc<Record>, plain: Option<Arc<Record>>) -> StoredObject {
-    match plain {
-        Some(plain) => StoredObject::decrypted(plain, record),
-        None => StoredObject::new(record),
     }
 }

@@ -4,6 +4,7 @@
 //! repeatedly are converted once, and memory use does not depend on the size of the store.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
@@ -16,11 +17,22 @@ const ENTRY: usize = 96;
 static ENCODINGS: FormCache<Bytes> = FormCache::new(32 << 20, Bytes::len);
 /// Only watchers use it, and they read a change at about the same time. It holds two versions of the largest object.
 static PLAINTEXTS: FormCache<Arc<Record>> = FormCache::new(4 << 20, |record| record.weight());
+/// The encodings of encrypted objects are plain text too.
+static SECRET_ENCODINGS: FormCache<Bytes> = FormCache::new(4 << 20, Bytes::len);
+
+/// Empties the caches. Readers that start together share a form; afterwards most forms are never read again.
+pub fn drop_cached_forms() {
+    ENCODINGS.shrink_to(0);
+    SECRET_ENCODINGS.shrink_to(0);
+    PLAINTEXTS.shrink_to(0);
+}
 
 /// The other forms of one record.
 #[derive(Default)]
 pub(crate) struct RecordForms {
     encoding: FormSlot<Bytes>,
+    /// Outlives the encoding; 0 until that was made.
+    encoding_length: AtomicUsize,
     plaintext: FormSlot<Arc<Record>>,
 }
 
@@ -30,8 +42,13 @@ impl RecordForms {
         record.extension(Self::default)
     }
 
-    pub(crate) fn encoding(&self, make: impl FnOnce() -> Option<Bytes>) -> Option<Bytes> {
-        self.encoding.get_or_make(&ENCODINGS, make)
+    pub(crate) fn encoding(&self, is_secret: bool, make: impl FnOnce() -> Option<Bytes>) -> Option<Bytes> {
+        let make = || make().inspect(|made| self.encoding_length.store(made.len(), Ordering::Relaxed));
+        self.encoding.get_or_make(if is_secret { &SECRET_ENCODINGS } else { &ENCODINGS }, make)
+    }
+
+    pub(crate) fn encoding_length(&self) -> Option<usize> {
+        Some(self.encoding_length.load(Ordering::Relaxed)).filter(|length| *length > 0)
     }
 
     pub(crate) fn plaintext(&self, decrypt: impl FnOnce() -> Option<Arc<Record>>) -> Option<Arc<Record>> {
@@ -85,11 +102,18 @@ impl<T> FormCache<T> {
     }
 
     fn add(&self, cell: &Arc<Cell<T>>, size: usize) {
-        let mut evicted = Vec::new();
         let mut queue = self.queue.lock();
         queue.entries.push_back((Arc::downgrade(cell), size));
         queue.total += size;
-        while queue.total > self.bound {
+        drop(queue);
+
+        self.shrink_to(self.bound);
+    }
+
+    fn shrink_to(&self, bound: usize) {
+        let mut evicted = Vec::new();
+        let mut queue = self.queue.lock();
+        while queue.total > bound {
             let Some((cell, size)) = queue.entries.pop_front() else { break };
             queue.total -= size;
             evicted.push(cell);

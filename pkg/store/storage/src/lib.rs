@@ -33,6 +33,7 @@ mod watch;
 pub use attributes::{SelectorAttributes, StoredAttributes};
 pub use encryption::{Encryption, key_ids_in};
 pub use error::StorageError;
+pub use forms::drop_cached_forms;
 pub use list::{ListOptions, ListRevision, Predicate, StoredPage};
 pub use mvcc::{EventKind, Revision};
 pub use object::{CompanionWrite, NewObject, StoredObject};

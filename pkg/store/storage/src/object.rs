@@ -7,6 +7,7 @@ use mvcc::{Record, Revision};
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Map, Value};
 
+use crate::encryption::SealedBody;
 use crate::forms::RecordForms;
 use crate::{SelectorAttributes, StoredAttributes};
 
@@ -123,12 +124,11 @@ impl ObjectWriter<'_> {
     }
 }
 
-/// A stored object. Clones share it.
+/// A stored object. Clones share it. An encrypted one stays so until its body is read.
 #[derive(Clone, Debug)]
 pub struct StoredObject {
     record: Arc<Record>,
-    /// The record in the store, if `record` was decrypted from it.
-    encrypted: Option<Arc<Record>>,
+    sealed: Option<SealedBody>,
 }
 
 static DECODES: LazyLock<Counter> = LazyLock::new(|| {
@@ -145,16 +145,21 @@ fn decode_deep(body: &[u8]) -> Option<Value> {
 }
 
 impl StoredObject {
-    pub(crate) fn new(record: Arc<Record>) -> Self {
-        Self { record, encrypted: None }
+    fn new(record: Arc<Record>) -> Self {
+        Self::with_seal(record, None)
     }
 
-    pub(crate) fn decrypted(plain: Arc<Record>, encrypted: Arc<Record>) -> Self {
-        Self { record: plain, encrypted: Some(encrypted) }
+    pub(crate) fn with_seal(record: Arc<Record>, sealed: Option<SealedBody>) -> Self {
+        Self { record, sealed }
     }
 
+    /// The record as the store has it.
     pub(crate) fn record(&self) -> &Arc<Record> {
         &self.record
+    }
+
+    pub(crate) fn plain_record(&self) -> &Arc<Record> {
+        self.sealed.as_ref().map_or(&self.record, |sealed| sealed.open(&self.record))
     }
 
     /// Its key. Keys are written as text, so they can be read as text.
@@ -164,7 +169,12 @@ impl StoredObject {
 
     /// Canonical JSON, including the resourceVersion.
     pub fn body(&self) -> &Bytes {
-        self.record.body()
+        self.plain_record().body()
+    }
+
+    /// About the length of the body, without decrypting it.
+    pub fn stored_size(&self) -> usize {
+        self.record.body().len()
     }
 
     /// The revision that wrote it; in a deletion event, the deletion's.
@@ -185,16 +195,21 @@ impl StoredObject {
     /// The object in a second encoding (protobuf). It is made at the first call and shared by all users
     /// of the object, as long as the cache for encodings has room for it. `None` if `make` fails.
     pub fn encoding(&self, make: impl FnOnce() -> Option<Bytes>) -> Option<Bytes> {
-        match RecordForms::of(self.encrypted.as_ref().unwrap_or(&self.record)) {
-            Some(forms) => forms.encoding(make),
+        match RecordForms::of(&self.record) {
+            Some(forms) => forms.encoding(self.sealed.is_some(), make),
             None => make(),
         }
+    }
+
+    /// The length of that encoding, if it was ever made.
+    pub fn encoding_length(&self) -> Option<usize> {
+        RecordForms::of(&self.record)?.encoding_length()
     }
 
     /// The same object with another revision, for a watcher that does not see that revision's change.
     #[must_use]
     pub fn restamped(&self, revision: Revision) -> Self {
-        Self::new(Arc::new(self.record.restamped(revision)))
+        Self::new(Arc::new(self.plain_record().restamped(revision)))
     }
 
     /// The same version of the object with other contents: see [`Record::rewritten`].
@@ -218,7 +233,7 @@ impl StoredObject {
 
     /// Whether writing `new` would change only the revision.
     pub(crate) fn same_as(&self, new: &NewObject) -> bool {
-        let (head, tail) = self.record.body_around_stamp();
+        let (head, tail) = self.plain_record().body_around_stamp();
         let at = new.stamp_at as usize;
         new.body.len() == head.len() + tail.len() && new.body.get(..at) == Some(head) && &new.body[at..] == tail
     }

@@ -49,7 +49,7 @@ impl Storage {
     /// Writes nothing if the object has changed meanwhile.
     async fn rewrite(&self, record: Arc<Record>) -> Result<(), StorageError> {
         let object = self.encryption().open(record);
-        let record = object.record();
+        let record = object.plain_record();
         if encrypted(record).is_some() {
             return Err(StorageError::Unavailable(format!("{} cannot be decrypted", object.key())));
         }

@@ -8,3 +8,4 @@ pub mod aggregation;
 pub mod definitions;
 pub mod discovery;
 pub mod openapi;
+mod pieces;

@@ -1,8 +1,7 @@
 //! OpenAPI documents of custom kinds: built from their definitions on request, and cached until these change.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::io::{Read as _, Write as _};
+use std::collections::{HashMap, HashSet};
+use std::io::Read as _;
 use std::sync::{Arc, LazyLock};
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
@@ -10,9 +9,7 @@ use apimachinery::{ApiError, ApiResult};
 use apis::openapi::{OpenApiDocument, gnostic};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use flate2::Compression;
 use flate2::read::GzDecoder;
-use flate2::write::GzEncoder;
 use model::ResourceCatalogue;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
@@ -21,6 +18,14 @@ use structural::openapi::{self, SharedOpenApiParts};
 
 use super::aggregation::AggregatedOpenApiSpec;
 use super::definitions::{CrdCache, StoredCrd};
+use super::pieces::{self, DocumentPieces, OpenMaps};
+use crate::lanes;
+use crate::requests::memory::MemoryGate;
+
+const V2_MAPS: OpenMaps = [&["definitions"], &["paths"]];
+const V3_MAPS: OpenMaps = [&["components", "schemas"], &["paths"]];
+/// What the trees of a large definition take.
+const BUILD_MEMORY: usize = 16 << 20;
 
 /// The parts of built-in documents that those of custom kinds refer to.
 static SHARED: LazyLock<Option<SharedOpenApiParts>> = LazyLock::new(|| {
@@ -53,7 +58,13 @@ impl GzippedDocument {
 
 /// The documents of the last requested catalogue.
 #[derive(Default)]
-pub struct OpenApiCache(ArcSwapOption<OpenApiDocuments>);
+pub struct OpenApiCache {
+    documents: ArcSwapOption<OpenApiDocuments>,
+    v2_pieces: Arc<tokio::sync::Mutex<V2Pieces>>,
+}
+
+/// What each definition adds to the v2 document, by its UID and generation. Helm asks for that document after each new CRD.
+type V2Pieces = HashMap<(String, i64, OpenApiEncoding), DocumentPieces>;
 
 /// The documents of one catalogue, merged with those of other servers.
 pub struct OpenApiDocuments {
@@ -63,6 +74,8 @@ pub struct OpenApiDocuments {
     foreign: Vec<Arc<AggregatedOpenApiSpec>>,
     /// By path below `/openapi/v3`; the v2 document has the empty path.
     made: Mutex<HashMap<(String, OpenApiEncoding), GzippedDocument>>,
+    /// Its lock also lets one document be built at a time.
+    v2_pieces: Arc<tokio::sync::Mutex<V2Pieces>>,
 }
 
 impl OpenApiCache {
@@ -79,12 +92,13 @@ impl OpenApiCache {
                 && known.foreign.len() == foreign.len()
                 && pairs.all(|(one, other)| Arc::ptr_eq(one, other))
         };
-        if let Some(known) = self.0.load_full().filter(is_same) {
+        if let Some(known) = self.documents.load_full().filter(is_same) {
             return known;
         }
         let definitions = definitions.served();
-        let documents = Arc::new(OpenApiDocuments { catalogue, definitions, foreign, made: Mutex::default() });
-        self.0.store(Some(documents.clone()));
+        let (made, v2_pieces) = (Mutex::default(), self.v2_pieces.clone());
+        let documents = Arc::new(OpenApiDocuments { catalogue, definitions, foreign, made, v2_pieces });
+        self.documents.store(Some(documents.clone()));
         documents
     }
 }
@@ -125,75 +139,133 @@ impl OpenApiDocuments {
     }
 
     /// The document of a group version; `None` if it has no custom kinds.
-    pub fn v3(&self, path: &str, encoding: OpenApiEncoding) -> ApiResult<Option<GzippedDocument>> {
+    pub async fn v3(
+        &self,
+        path: &str,
+        encoding: OpenApiEncoding,
+        memory: &MemoryGate,
+    ) -> ApiResult<Option<GzippedDocument>> {
         let names = path.strip_prefix("apis/").and_then(|rest| rest.split_once('/'));
         let Some((group, version)) = names.filter(|names| self.served().any(|one| one == *names)) else {
             return Ok(None);
         };
-        let make = || {
-            let specs: Vec<Value> = self.of_group(group).map(spec).collect();
-            let document = openapi::v3(shared()?, &specs.iter().collect::<Vec<_>>(), version);
-            let encoded = match encoding {
-                OpenApiEncoding::Json => document.to_string().into_bytes(),
-                OpenApiEncoding::Protobuf => gnostic::v3::encode(&document),
-            };
-            Ok(GzippedDocument { hash: self.hash(group), gzip: gzip(&encoded)? })
+        let make = |_: &mut V2Pieces| {
+            Ok(GzippedDocument { hash: self.hash(group), gzip: self.joined_v3(group, version, encoding)? })
         };
-        self.keep(path, encoding, make).map(Some)
+        self.keep(path, encoding, memory, make).await.map(Some)
+    }
+
+    fn joined_v3(&self, group: &str, version: &str, encoding: OpenApiEncoding) -> ApiResult<Bytes> {
+        let mut parts = Vec::new();
+        let mut written = HashSet::new();
+        for definition in self.of_group(group) {
+            let mut document = openapi::v3(shared()?, &[&spec(definition)], version);
+            if object_mut(&mut document["paths"]).is_empty() {
+                continue;
+            }
+
+            // All kinds bring the schemas of metadata.
+            object_mut(&mut document["components"]["schemas"]).retain(|name, _| written.insert(name.clone()));
+            parts.push(match encoding {
+                OpenApiEncoding::Protobuf => DocumentPieces::of_message(&gnostic::v3::encode(&document)),
+                OpenApiEncoding::Json if parts.is_empty() => {
+                    DocumentPieces::of_json(document.to_string().as_bytes(), V3_MAPS)
+                }
+                OpenApiEncoding::Json => DocumentPieces::of_entries(&document, V3_MAPS),
+            }?);
+        }
+        Ok(pieces::join(&Vec::from_iter(&parts)))
     }
 
     /// The document of all kinds.
-    pub fn v2(&self, encoding: OpenApiEncoding) -> ApiResult<GzippedDocument> {
-        let built_in = apis::openapi::v2();
+    pub async fn v2(&self, encoding: OpenApiEncoding, memory: &MemoryGate) -> ApiResult<GzippedDocument> {
         if self.definitions.is_empty() && self.foreign.is_empty() {
-            return Ok(GzippedDocument::built_in(built_in, encoding));
+            return Ok(GzippedDocument::built_in(apis::openapi::v2(), encoding));
         }
-        let make = || {
-            let encoded = match encoding {
-                // Helm asks for this one after each new CRD. Custom kinds only add entries, so the built-in ones, which
-                // take a tenth of a second to parse, are copied as they are.
-                OpenApiEncoding::Protobuf if self.foreign.is_empty() => {
-                    let mut message = gunzip(built_in.protobuf)?;
-                    gnostic::v2::extend(&mut message, &self.with_custom_kinds(json!({}))?);
-                    message
-                }
-                OpenApiEncoding::Protobuf => gnostic::v2::encode(&self.merged_v2()?),
-                OpenApiEncoding::Json => self.merged_v2()?.to_string().into_bytes(),
-            };
-            let gzip = gzip(&encoded)?;
+        let make = |known: &mut V2Pieces| {
+            let gzip = self.joined_v2(encoding, known)?;
             Ok(GzippedDocument { hash: short(&Sha256::digest(&gzip)), gzip })
         };
-        self.keep("", encoding, make)
+        self.keep("", encoding, memory, make).await
     }
 
-    fn merged_v2(&self) -> ApiResult<Value> {
-        let mut all = self.with_custom_kinds(unpacked(apis::openapi::v2().json)?)?;
-        self.foreign.iter().for_each(|document| document.merge_into(&mut all));
-        Ok(all)
-    }
+    fn joined_v2(&self, encoding: OpenApiEncoding, known: &mut V2Pieces) -> ApiResult<Bytes> {
+        let is_contested = |definition: &&StoredCrd| {
+            self.foreign.iter().any(|document| document.names_group(definition.outline.str_at("spec/group")))
+        };
+        let (contested, apart): (Vec<_>, Vec<_>) = self.definitions.iter().partition(is_contested);
+        let key = |StoredCrd { outline, .. }: &StoredCrd| (outline.uid().to_owned(), outline.generation(), encoding);
+        let keys = Vec::from_iter(apart.iter().copied().map(key));
 
-    /// Adds the paths and definitions of all custom kinds to a v2 document.
-    fn with_custom_kinds(&self, mut document: Value) -> ApiResult<Value> {
-        for definition in &self.definitions {
-            for (part, added) in object_mut(&mut openapi::v2(shared()?, &[&spec(definition)])) {
-                object_mut(&mut document[part.as_str()]).append(object_mut(added));
+        let wanted: HashSet<_> = keys.iter().map(|(uid, generation, _)| (uid.as_str(), *generation)).collect();
+        known.retain(|(uid, generation, _), _| wanted.contains(&(uid.as_str(), *generation)));
+        for (definition, key) in apart.into_iter().zip(&keys) {
+            if !known.contains_key(key) {
+                known.insert(key.clone(), v2_addition(definition, encoding)?);
             }
         }
-        Ok(document)
+
+        let whole = self.v2_base(&contested, encoding)?;
+        Ok(pieces::join(&Vec::from_iter([&whole].into_iter().chain(keys.iter().map(|key| &known[key])))))
     }
 
-    fn keep(
+    /// The built-in kinds, and those of other servers, whose names give way to the `contested` definitions.
+    fn v2_base(&self, contested: &[&StoredCrd], encoding: OpenApiEncoding) -> ApiResult<DocumentPieces> {
+        let encoded = if self.foreign.is_empty() {
+            gunzip(&GzippedDocument::built_in(apis::openapi::v2(), encoding).gzip)?
+        } else {
+            let mut all = unpacked(apis::openapi::v2().json)?;
+            for definition in contested {
+                for (part, added) in object_mut(&mut openapi::v2(shared()?, &[&spec(definition)])) {
+                    object_mut(&mut all[part.as_str()]).append(object_mut(added));
+                }
+            }
+            self.foreign.iter().for_each(|document| document.merge_into(&mut all));
+            match encoding {
+                OpenApiEncoding::Protobuf => gnostic::v2::encode(&all),
+                OpenApiEncoding::Json => all.to_string().into_bytes(),
+            }
+        };
+        match encoding {
+            OpenApiEncoding::Protobuf => DocumentPieces::of_message(&encoded),
+            OpenApiEncoding::Json => DocumentPieces::of_json(&encoded, V2_MAPS),
+        }
+    }
+
+    async fn keep(
         &self,
         path: &str,
         encoding: OpenApiEncoding,
-        make: impl FnOnce() -> ApiResult<GzippedDocument>,
+        memory: &MemoryGate,
+        make: impl FnOnce(&mut V2Pieces) -> ApiResult<GzippedDocument>,
     ) -> ApiResult<GzippedDocument> {
-        // Holds the lock, so that concurrent requests for the same document wait instead of building it again.
-        match self.made.lock().entry((path.to_owned(), encoding)) {
-            Entry::Occupied(known) => Ok(known.get().clone()),
-            Entry::Vacant(place) => Ok(place.insert(make()?).clone()),
+        let key = (path.to_owned(), encoding);
+        let made = || self.made.lock().get(&key).cloned();
+        if let Some(document) = made() {
+            return Ok(document);
         }
+
+        let mut pieces = self.v2_pieces.lock().await;
+        if let Some(document) = made() {
+            return Ok(document);
+        }
+
+        memory.make_room(BUILD_MEMORY);
+        let document = lanes::block_in_place(|| make(&mut pieces))?;
+        self.made.lock().insert(key, document.clone());
+        Ok(document)
     }
+}
+
+fn v2_addition(definition: &StoredCrd, encoding: OpenApiEncoding) -> ApiResult<DocumentPieces> {
+    let document = openapi::v2(shared()?, &[&spec(definition)]);
+    if encoding == OpenApiEncoding::Json {
+        return DocumentPieces::of_entries(&document, V2_MAPS);
+    }
+
+    let mut message = Vec::new();
+    gnostic::v2::extend(&mut message, &document);
+    DocumentPieces::of_message(&message)
 }
 
 fn shared() -> ApiResult<&'static SharedOpenApiParts> {
@@ -209,13 +281,7 @@ fn short(hash: &[u8]) -> String {
     hex::encode_upper(&hash[..8])
 }
 
-fn gzip(encoded: &[u8]) -> ApiResult<Bytes> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(encoded).map_err(ApiError::internal)?;
-    encoder.finish().map(Bytes::from).map_err(ApiError::internal)
-}
-
-pub fn gunzip(gzip: &[u8]) -> ApiResult<Vec<u8>> {
+fn gunzip(gzip: &[u8]) -> ApiResult<Vec<u8>> {
     let mut plain = Vec::new();
     GzDecoder::new(gzip).read_to_end(&mut plain).map_err(ApiError::internal)?;
     Ok(plain)

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use apimachinery::{ApiError, ApiResult};
 use bytes::{Bytes, BytesMut};
-use futures::Stream;
+use futures::{Stream, StreamExt as _};
 use http::Request;
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
@@ -125,6 +125,14 @@ impl ResponseBody {
 
     pub fn stream(stream: impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static) -> Self {
         Self(BodyKind::Stream(Box::pin(stream)))
+    }
+
+    /// Makes each chunk when the client has room for it, and lets other tasks run in between.
+    pub fn chunks(chunks: impl Iterator<Item = Result<Bytes, BoxError>> + Send + 'static) -> Self {
+        Self::stream(futures::stream::iter(chunks).then(|chunk| async move {
+            tokio::task::yield_now().await;
+            chunk
+        }))
     }
 
     pub fn foreign<B>(body: B) -> Self

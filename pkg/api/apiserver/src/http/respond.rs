@@ -103,7 +103,7 @@ pub fn value(code: StatusCode, value: &Value, media: NegotiatedMedia) -> ApiResu
 }
 
 /// The error for a kind that cannot be encoded in protobuf.
-fn no_message(value: &Value) -> ApiError {
+pub fn no_message(value: &Value) -> ApiError {
     ApiError::not_acceptable(format!(
         "object *v1.{} does not implement the protobuf marshalling interface and cannot be encoded to a protobuf message",
         value.kind()

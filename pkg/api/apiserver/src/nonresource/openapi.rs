@@ -14,9 +14,10 @@ use jiff::{Timestamp, ToSpan as _};
 use super::discovery::tagged;
 use crate::catalogue::aggregation;
 use crate::catalogue::discovery::hash_tag;
-use crate::catalogue::openapi::{GzippedDocument, OpenApiEncoding, gunzip};
+use crate::catalogue::openapi::{GzippedDocument, OpenApiEncoding};
 use crate::http::accept::entries;
-use crate::http::compress::accepts_gzip;
+use crate::http::body::ResponseBody;
+use crate::http::compress::{accepts_gzip, gunzipped_chunks};
 use crate::http::negotiate;
 use crate::http::respond::{self, Response};
 use crate::state::RequestContext;
@@ -27,9 +28,9 @@ const V3_PROTOBUF: HeaderValue = HeaderValue::from_static(apis::openapi::V3_PROT
 
 static INDEX: LazyLock<Bytes> = LazyLock::new(|| apis::openapi::v3_index().to_string().into());
 
-pub fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
     match path {
-        "/openapi/v2" => v2(context),
+        "/openapi/v2" => v2(context).await,
         // The index is always JSON.
         "/openapi/v3" => {
             let index = index(context);
@@ -37,7 +38,7 @@ pub fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
         }
         _ => {
             let group_version = path.strip_prefix("/openapi/v3/").ok_or_else(ApiError::page_not_found)?;
-            v3(context, group_version)
+            v3(context, group_version).await
         }
     }
 }
@@ -72,18 +73,21 @@ fn form(context: &RequestContext<'_>, protobuf: &[&str]) -> ApiResult<OpenApiEnc
 }
 
 /// A single document for all kinds.
-fn v2(context: &RequestContext<'_>) -> ApiResult<Response> {
+async fn v2(context: &RequestContext<'_>) -> ApiResult<Response> {
     let form = form(context, &V2_PROTOBUF_SUBTYPES)?;
     let kind = if form == OpenApiEncoding::Json { JSON } else { V2_PROTOBUF };
-    packed(context, &context.server.openapi().v2(form)?, kind)
+    packed(context, &context.server.openapi().v2(form, &context.server.memory).await?, kind)
 }
 
 /// The document of one group version.
-fn v3(context: &RequestContext<'_>, group_version: &str) -> ApiResult<Response> {
+async fn v3(context: &RequestContext<'_>, group_version: &str) -> ApiResult<Response> {
     let form = form(context, &V3_PROTOBUF_SUBTYPES)?;
     let document = match apis::openapi::v3(group_version) {
         Some(document) => GzippedDocument::built_in(document, form),
-        None => context.server.openapi().v3(group_version, form)?.ok_or_else(ApiError::page_not_found)?,
+        None => {
+            let custom = context.server.openapi().v3(group_version, form, &context.server.memory).await?;
+            custom.ok_or_else(ApiError::page_not_found)?
+        }
     };
     let current = &document.hash;
     let hash = context.query.get("hash");
@@ -115,12 +119,15 @@ fn next_year() -> ApiResult<HeaderValue> {
 fn packed(context: &RequestContext<'_>, document: &GzippedDocument, kind: HeaderValue) -> ApiResult<Response> {
     let GzippedDocument { hash, gzip } = document;
     let etag = HeaderValue::from_str(&format!("\"{hash}\"")).map_err(ApiError::internal)?;
-    if accepts_gzip(context.headers()) {
-        let mut response = tagged(context, gzip, &etag, kind);
-        if response.status() == StatusCode::OK {
-            response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        }
+    let mut response = tagged(context, gzip, &etag, kind);
+    if response.status() != StatusCode::OK {
         return Ok(response);
     }
-    Ok(tagged(context, &gunzip(gzip)?.into(), &etag, kind))
+
+    if accepts_gzip(context.headers()) {
+        response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    } else {
+        *response.body_mut() = ResponseBody::chunks(gunzipped_chunks(gzip.clone()));
+    }
+    Ok(response)
 }

@@ -34,7 +34,7 @@ pub async fn serve(context: &RequestContext<'_>, body: RequestBody) -> ApiResult
     let path = if path.len() > 1 { path.trim_end_matches('/') } else { path };
     match path {
         "/" => discovery::root(context),
-        _ if path.starts_with("/openapi/") => openapi::serve(context, path),
+        _ if path.starts_with("/openapi/") => Box::pin(openapi::serve(context, path)).await,
         _ if path.starts_with("/api") => discovery::serve(context, path),
         _ if path.starts_with('/') => Box::pin(routes::serve(context, path)).await,
         _ => Ok(respond::no_page()),

@@ -28,6 +28,8 @@ use crate::state::RequestContext;
 
 /// From this weight on, a request takes milliseconds.
 const HEAVY: usize = 1 << 20;
+/// About so many copies of its object does a write make.
+const COPIES: usize = 6;
 /// Larger bodies count against the limit for buffers.
 const LARGE_BODY: usize = 64 << 10;
 /// A request that keeps its thread for this long is slow.
@@ -48,7 +50,13 @@ pub async fn serve(context: &RequestContext<'_>, body: RequestBody) -> ApiResult
     if weight < HEAVY && !is_slow() {
         return timed(context, body).await;
     }
-    let share = if weight < HEAVY { 0 } else { u32::try_from(weight.min(WEIGHT_MAX)).unwrap_or(u32::MAX) };
+    let share = match weight {
+        ..HEAVY => 0,
+        _ if context.server.memory.make_room(weight * COPIES) => weight.min(WEIGHT_MAX),
+        // Near the limit of memory, heavy requests run one at a time.
+        _ => WEIGHT_MAX,
+    };
+    let share = u32::try_from(share).unwrap_or(u32::MAX);
     let trees = lanes.trees.clone().acquire_many_owned(share).await.map_err(ApiError::internal)?;
     Box::pin(in_slow_lane(context, body, trees)).await
 }

@@ -5,6 +5,7 @@ mod dispatch;
 mod freshness;
 mod isolation;
 mod limits;
+pub mod memory;
 pub mod peer;
 pub mod pipeline;
 mod width;

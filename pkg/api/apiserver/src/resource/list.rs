@@ -1,25 +1,31 @@
-//! Lists. If no conversion is necessary, the stored bytes are joined while they are sent.
+//! Lists. Their items are encoded and joined while they are sent.
 
 use apimachinery::ApiResult;
-use bytes::Bytes;
 use http::StatusCode;
-use registry::{ListError, ListPage, VersionedResource};
+use registry::{ListError, ListPage, ListQuery, StoredObject, VersionedResource};
 use serde_json::{Map, Value, json};
 
+use super::items::{ItemEncoder, ListItems};
 use super::partial::partial;
-use super::render::{self, api_version, needed_tree};
-use super::{options, splice, table, untyped};
+use super::render::{self, api_version, is_built_in};
+use super::splice::ListSplicer;
+use super::{options, table, untyped};
 use crate::http::negotiate::{NegotiatedMedia, Representation};
 use crate::http::respond::{self, Response};
+use crate::requests::memory;
 use crate::state::RequestContext;
 
 pub async fn list(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<Response> {
     let media = render::negotiate(context, found, false)?;
-    let query = options::list(context, found)?;
+    let query = ListQuery { as_stored: true, ..options::list(context, found)? };
     if !(context.is_caught_up && query.resource_version.is_empty() && query.continue_token.is_empty()) {
         context.registry().reach_list(&query).await?;
     }
-    answer(context, found, context.registry().list(found.resource, context.scope(found), &query), media)
+
+    let listed = context.registry().list(found.resource, context.scope(found), &query);
+    let size = listed.iter().flat_map(|page| &page.items).map(StoredObject::stored_size).sum();
+    let turn = memory::turn_for_list(context, size).await?;
+    answer(context, found, listed, media).map(|response| turn.held_by(response))
 }
 
 /// Builds the response in the requested form.
@@ -42,47 +48,30 @@ pub fn answer(
         "kind": found.resource.list_kind, "apiVersion": api_version(found),
         "metadata": list_metadata(&page),
     });
-    if render::is_stored_json(found, media) && media.form != Representation::Partial {
-        return spliced(context, found, &head, &page, media);
+    if page.items.is_empty() && !render::is_stored_json(found, media) {
+        return shaped(context, found, head, Vec::new(), media);
     }
-    if render::is_message(media) {
-        let messages: ApiResult<Vec<Bytes>> = page.items.iter().map(|item| render::message(found, item)).collect();
-        return splice::protobuf(context.headers(), &head, messages?);
-    }
-    if render::is_partial_message(found, media) && media.form == Representation::PartialList {
-        let messages: ApiResult<_> =
-            page.items.iter().map(|item| render::partial_message(item.body()).map(Bytes::from)).collect();
-        return splice::protobuf(context.headers(), &partial_head(&head, media), messages?);
-    }
-    let items: ApiResult<Vec<Value>> =
-        page.items.iter().map(|stored| needed_tree(found, stored.body(), media)).collect();
-    shaped(context, found, head, items?, media)
-}
 
-/// A list, a table or a list of metadata that is made of pieces of the stored bytes.
-fn spliced(
-    context: &RequestContext<'_>,
-    found: VersionedResource<'_>,
-    head: &Value,
-    page: &ListPage,
-    media: NegotiatedMedia,
-) -> ApiResult<Response> {
-    let headers = context.headers();
-    let bodies = page.items.iter().map(|item| item.body());
-    Ok(match media.form {
-        Representation::Whole => splice::json(headers, head, "items", bodies.cloned().collect(), is_built_in(found)),
+    let (head, table) = match media.form {
+        Representation::Whole => (head, None),
         Representation::Table => {
             let options = table::TableOptions::from_query(context, media.version)?;
-            let now = jiff::Timestamp::now().as_second();
-            let rows: ApiResult<_> =
-                bodies.map(|body| table::stored_row(found, options, body, now).map(Bytes::from)).collect();
-            splice::json(headers, &table::head(found, options, head), "rows", rows?, false)
+            (table::head(found, options, &head), Some(options))
         }
-        Representation::Partial | Representation::PartialList => {
-            let items: ApiResult<_> = bodies.map(|body| render::cut(body, media.version).map(Bytes::from)).collect();
-            splice::json(headers, &partial_head(head, media), "items", items?, false)
-        }
-    })
+        Representation::PartialList => (partial_head(&head, media), None),
+        Representation::Partial => return Err(render::is_a_list(found)),
+    };
+    let encoder = ItemEncoder {
+        resource: found.resource.clone(),
+        version: found.version.name,
+        media,
+        table,
+        now: jiff::Timestamp::now().as_second(),
+        as_stored: options::reads_as_stored(context, found),
+    };
+    let items = ListItems::new(encoder, page.items)?;
+    let untyped = render::is_verbatim(found, media) && is_built_in(found);
+    ListSplicer::new(&head, items, media, untyped)?.send(context.headers())
 }
 
 fn partial_head(head: &Value, media: NegotiatedMedia) -> Value {
@@ -110,11 +99,6 @@ pub fn shaped(
         Representation::Partial => return Err(render::is_a_list(found)),
     };
     respond::value(StatusCode::OK, &answer, media)
-}
-
-/// Only the items of custom resources name their kind.
-fn is_built_in(found: VersionedResource<'_>) -> bool {
-    render::type_of(found).is_some()
 }
 
 fn with_items(mut head: Value, items: Vec<Value>) -> Value {

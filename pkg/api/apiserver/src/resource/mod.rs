@@ -6,6 +6,7 @@ mod decode;
 mod escalation;
 mod expected;
 mod go;
+mod items;
 mod list;
 mod options;
 mod pace;

@@ -67,7 +67,7 @@ fn selection(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiR
 
 /// Whether the client may be the proxy or DNS of an agent of 0.1.0, which cannot read the null lists of an EndpointSlice.
 /// The store has none. Kubernetes' own programs add a version to these names.
-fn reads_as_stored(context: &RequestContext<'_>, found: VersionedResource<'_>) -> bool {
+pub fn reads_as_stored(context: &RequestContext<'_>, found: VersionedResource<'_>) -> bool {
     let agent = context.headers().get(http::header::USER_AGENT);
     found.resource.group == "discovery.k8s.io" && agent.is_some_and(|agent| agent == "kube-proxy" || agent == "coredns")
 }
@@ -82,7 +82,7 @@ pub fn list(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiRe
         resource_version: query.get("resourceVersion").to_owned(),
         version_match: query.get("resourceVersionMatch").into(),
         initial_events: query.find("sendInitialEvents").is_some(),
-        as_stored: reads_as_stored(context, found),
+        as_stored: false,
     })
 }
 

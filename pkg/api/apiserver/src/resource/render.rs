@@ -70,6 +70,11 @@ pub fn type_of(found: VersionedResource<'_>) -> Option<Type> {
     Type::lookup(found.resource.group, found.version.name, found.resource.kind)
 }
 
+/// Only the items of custom resources name their kind.
+pub fn is_built_in(found: VersionedResource<'_>) -> bool {
+    type_of(found).is_some()
+}
+
 /// Returns true if the client wants the stored bytes unchanged.
 pub fn is_verbatim(found: VersionedResource<'_>, media: NegotiatedMedia) -> bool {
     is_stored_json(found, media) && media.form == Representation::Whole

@@ -1,30 +1,24 @@
-//! Joins serialized items to a list while it is sent.
+//! Joins encoded items to a list while it is sent.
 
 use std::io::Write as _;
-use std::vec::IntoIter;
 
-use apimachinery::ApiResult;
+use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use futures::stream;
 use http::header::{CONTENT_ENCODING, VARY};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue};
 use schema::protobuf::{ItemPrefix, ListHead};
 use serde_json::Value;
 
+use super::items::ListItems;
 use crate::http::body::{BoxError, ResponseBody};
 use crate::http::compress::{self, COMPRESS_FROM};
-use crate::http::negotiate::{NegotiatedMedia, WireFormat};
+use crate::http::negotiate::{NegotiatedMedia, Representation, WireFormat};
 use crate::http::respond::{self, Response};
 
 /// Smaller lists are sent as a whole, larger ones in chunks of about this size.
 const CHUNK: usize = 128 * 1024;
-
-/// `{head…,"field":[…]}`. With `untyped`, the items lose their `apiVersion` and `kind`.
-pub fn json(headers: &HeaderMap, head: &Value, field: &str, items: Vec<Bytes>, untyped: bool) -> Response {
-    send(headers, WireFormat::Json, ListSplicer::new(opened(head, field), items, ListFraming::Commas { untyped }))
-}
 
 /// `{head…,"field":[`
 pub fn opened(head: &Value, field: &str) -> Vec<u8> {
@@ -35,147 +29,120 @@ pub fn opened(head: &Value, field: &str) -> Vec<u8> {
     start
 }
 
-/// A protobuf list from the encodings of its items. `head` has the kind of the list.
-pub fn protobuf(headers: &HeaderMap, head: &Value, items: Vec<Bytes>) -> ApiResult<Response> {
-    let Some(list) = ListHead::new(head, items.iter().map(Bytes::len)) else {
-        // Returns the error for kinds without a protobuf encoding, which negotiation should have excluded.
-        return respond::value(
-            StatusCode::OK,
-            head,
-            NegotiatedMedia { format: WireFormat::Protobuf, ..NegotiatedMedia::default() },
-        );
-    };
-    let (start, prefix) = list.into_bytes();
-    Ok(send(headers, WireFormat::Protobuf, ListSplicer::new(start, items, ListFraming::Prefixes(prefix))))
-}
-
-fn send(headers: &HeaderMap, format: WireFormat, mut splicer: ListSplicer) -> Response {
-    let kind = respond::content_type(format);
-    if splicer.size <= CHUNK {
-        return respond::stream(kind, ResponseBody::full(splicer.next_chunk().unwrap_or_default()));
-    }
-    if splicer.size <= COMPRESS_FROM || !compress::accepts_gzip(headers) {
-        let chunks = stream::iter(std::iter::from_fn(move || splicer.next_chunk().map(Ok::<_, BoxError>)));
-        return respond::stream(kind, ResponseBody::stream(chunks));
-    }
-    let mut encoder = Some(GzEncoder::new(Vec::with_capacity(CHUNK / 4), Compression::fast()));
-    let chunks = std::iter::from_fn(move || compressed_chunk(&mut splicer, &mut encoder));
-    let mut response = respond::stream(kind, ResponseBody::stream(stream::iter(chunks)));
-    response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept-Encoding"));
-    response
-}
-
-fn compressed_chunk(
-    splicer: &mut ListSplicer,
-    encoder: &mut Option<GzEncoder<Vec<u8>>>,
-) -> Option<Result<Bytes, BoxError>> {
-    loop {
-        let Some(chunk) = splicer.next_chunk() else {
-            let rest = encoder.take()?.finish();
-            return Some(rest.map(Bytes::from).map_err(Into::into));
-        };
-        let gzip = encoder.as_mut()?;
-        if let Err(error) = gzip.write_all(&chunk) {
-            return Some(Err(error.into()));
-        }
-        if gzip.get_ref().len() >= CHUNK / 8 {
-            return Some(Ok(std::mem::take(gzip.get_mut()).into()));
-        }
-    }
-}
-
 /// The bytes around the items.
 #[derive(Clone, Copy)]
 enum ListFraming {
-    /// Commas between the items, and the end of the list and its object after the last.
-    Commas { untyped: bool },
+    /// Commas between the items, and `end` after the last. With `untyped`, the items lose their `apiVersion` and `kind`.
+    Commas { untyped: bool, end: &'static [u8] },
     /// A prefix before each item.
     Prefixes(ItemPrefix),
+    /// Each item is a sequence of YAML, and so are they together.
+    Nothing,
 }
 
-struct ListSplicer {
-    items: IntoIter<Bytes>,
+pub struct ListSplicer {
+    items: ListItems,
+    format: WireFormat,
     between: ListFraming,
     first: bool,
     /// The bytes before the first item, until they have been sent.
     start: Option<Vec<u8>>,
     ended: bool,
-    /// The size of the whole list, or slightly more.
+    /// The size of a short list, or slightly more. That of a long one is only known to be above all limits here.
     size: usize,
 }
 
 impl ListSplicer {
-    fn new(start: Vec<u8>, items: Vec<Bytes>, between: ListFraming) -> Self {
-        let size = start.len() + items.iter().map(|item| item.len() + 4).sum::<usize>();
-        Self { items: items.into_iter(), between, first: true, start: Some(start), ended: false, size }
+    /// `head` is the list or the table without its items. YAML needs at least one item.
+    pub fn new(head: &Value, items: ListItems, media: NegotiatedMedia, untyped: bool) -> ApiResult<Self> {
+        let field = if media.form == Representation::Table { "rows" } else { "items" };
+        let (start, between) = match media.format {
+            WireFormat::Json if media.pretty => {
+                let start = format!("{},\n  \"{field}\": [", format!("{head:#}").trim_end_matches("\n}"));
+                (start.into_bytes(), ListFraming::Commas { untyped, end: b"\n  ]\n}\n" })
+            }
+            WireFormat::Json => (opened(head, field), ListFraming::Commas { untyped, end: b"]}\n" }),
+            WireFormat::Yaml => {
+                let head = serde_saphyr::to_string(head).map_err(ApiError::internal)?;
+                (format!("{head}{field}:\n").into_bytes(), ListFraming::Nothing)
+            }
+            WireFormat::Protobuf => {
+                let list = ListHead::new(head, items.lengths()?.into_iter());
+                let (start, prefix) = list.ok_or_else(|| respond::no_message(head))?.into_bytes();
+                (start, ListFraming::Prefixes(prefix))
+            }
+        };
+        let size = start.len() + items.size_ahead();
+        Ok(Self { items, format: media.format, between, first: true, start: Some(start), ended: false, size })
     }
 
-    /// The next chunk; `None` after the end of the list.
-    fn next_chunk(&mut self) -> Option<Bytes> {
+    pub fn send(mut self, headers: &HeaderMap) -> ApiResult<Response> {
+        let kind = respond::content_type(self.format);
+        if self.size < CHUNK {
+            return Ok(respond::stream(kind, ResponseBody::full(self.chunk(usize::MAX)?)));
+        }
+        if self.size <= COMPRESS_FROM || !compress::accepts_gzip(headers) {
+            return Ok(respond::stream(kind, ResponseBody::chunks(std::iter::from_fn(move || self.next_chunk()))));
+        }
+
+        let mut encoder = Some(GzEncoder::new(Vec::with_capacity(CHUNK / 4), Compression::fast()));
+        let chunks = std::iter::from_fn(move || self.compressed_chunk(&mut encoder));
+        let mut response = respond::stream(kind, ResponseBody::chunks(chunks));
+        response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        response.headers_mut().insert(VARY, HeaderValue::from_static("Accept-Encoding"));
+        Ok(response)
+    }
+
+    fn compressed_chunk(&mut self, encoder: &mut Option<GzEncoder<Vec<u8>>>) -> Option<Result<Bytes, BoxError>> {
+        loop {
+            let Some(chunk) = self.next_chunk() else {
+                let rest = encoder.take()?.finish();
+                return Some(rest.map(Bytes::from).map_err(Into::into));
+            };
+            let gzip = encoder.as_mut()?;
+            if let Err(error) = chunk.and_then(|chunk| Ok(gzip.write_all(&chunk)?)) {
+                *encoder = None;
+                return Some(Err(error));
+            }
+            if gzip.get_ref().len() >= CHUNK / 8 {
+                return Some(Ok(std::mem::take(gzip.get_mut()).into()));
+            }
+        }
+    }
+
+    /// `None` after the end of the list, or after an error.
+    fn next_chunk(&mut self) -> Option<Result<Bytes, BoxError>> {
         if self.ended {
             return None;
         }
+        Some(self.chunk(CHUNK).map_err(|error| {
+            tracing::warn!(%error, "a list breaks off, because one of its objects cannot be read");
+            self.ended = true;
+            error.into()
+        }))
+    }
+
+    fn chunk(&mut self, size: usize) -> ApiResult<Bytes> {
         let mut chunk = self.start.take().unwrap_or_default();
         chunk.reserve(self.size.min(CHUNK + 4096).saturating_sub(chunk.len()));
-        while chunk.len() < CHUNK {
-            let Some(item) = self.items.next() else {
+        while chunk.len() < size {
+            let Some(item) = self.items.next().transpose()? else {
                 self.ended = true;
-                if matches!(self.between, ListFraming::Commas { .. }) {
-                    chunk.extend_from_slice(b"]}\n");
+                if let ListFraming::Commas { end, .. } = self.between {
+                    chunk.extend_from_slice(end);
                 }
                 break;
             };
             match self.between {
-                ListFraming::Commas { .. } if std::mem::take(&mut self.first) => {}
-                ListFraming::Commas { .. } => chunk.push(b','),
+                ListFraming::Commas { .. } if !std::mem::take(&mut self.first) => chunk.push(b','),
                 ListFraming::Prefixes(prefix) => prefix.put(&mut chunk, item.len()),
+                ListFraming::Commas { .. } | ListFraming::Nothing => {}
             }
             match self.between {
-                ListFraming::Commas { untyped: true } => super::untyped::put(&item, &mut chunk),
+                ListFraming::Commas { untyped: true, .. } => super::untyped::put(&item, &mut chunk),
                 _ => chunk.extend_from_slice(&item),
             }
         }
-        Some(chunk.into())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn whole(mut splicer: ListSplicer) -> (Vec<u8>, usize) {
-        let mut bytes = Vec::new();
-        let mut pieces = 0;
-        while let Some(chunk) = splicer.next_chunk() {
-            bytes.extend_from_slice(&chunk);
-            pieces += 1;
-        }
-        (bytes, pieces)
-    }
-
-    #[test]
-    fn items_are_separated_by_commas_across_chunks() {
-        for count in [0, 1, 5, 3000] {
-            let items: Vec<Bytes> =
-                (0..count).map(|i| Bytes::from(format!("{{\"n\":{i},\"s\":\"{i:0100}\"}}"))).collect();
-            let (bytes, pieces) =
-                whole(ListSplicer::new(b"{\"items\":[".to_vec(), items, ListFraming::Commas { untyped: false }));
-            let list: Value = serde_json::from_slice(&bytes).unwrap();
-            assert_eq!(list["items"].as_array().unwrap().len(), count);
-            assert_eq!(pieces > 1, count == 3000, "{count}");
-        }
-    }
-
-    #[test]
-    fn the_estimated_size_is_sufficient() {
-        let items: Vec<Bytes> = (0..200).map(|i| Bytes::from(vec![0; i * 40])).collect();
-        let head = json!({"apiVersion": "v1", "kind": "PodList", "metadata": {}});
-        let (start, prefix) = ListHead::new(&head, items.iter().map(Bytes::len)).unwrap().into_bytes();
-        let splicer = ListSplicer::new(start, items, ListFraming::Prefixes(prefix));
-        let size = splicer.size;
-        assert!(whole(splicer).0.len() <= size);
+        Ok(chunk.into())
     }
 }

@@ -113,7 +113,8 @@ pub fn of_stored(found: VersionedResource<'_>, options: TableOptions, stored: &S
     Ok(table)
 }
 
-fn row(found: VersionedResource<'_>, options: TableOptions, object: &Value, now: i64) -> Value {
+/// The row of an object in the requested version.
+pub fn row(found: VersionedResource<'_>, options: TableOptions, object: &Value, now: i64) -> Value {
     let strategy = &found.resource.strategy;
     // The cells of built-in kinds are computed from the stored form.
     let cells = if found.is_stored_form() || found.resource.form.is_some() {

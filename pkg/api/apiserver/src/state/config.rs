@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::joining::ClusterAdminApi;
 use super::snapshots::SnapshotService;
 use crate::outbound::KubeletDialer;
+use crate::requests::memory::ProcessMemory;
 
 pub struct Config {
     pub registry: Arc<Registry>,
@@ -51,6 +52,7 @@ pub struct Config {
     pub joining: Option<Arc<dyn ClusterAdminApi>>,
     /// Manages snapshots; `None` if there are none.
     pub snapshots: Option<Arc<dyn SnapshotService>>,
+    pub memory: Arc<dyn ProcessMemory>,
 }
 
 impl Config {

@@ -20,6 +20,7 @@ use crate::catalogue::{discovery, openapi};
 use crate::lanes;
 use crate::outbound::usage::UsageCollector;
 use crate::outbound::{ConversionWebhookClient, OutboundClient};
+use crate::requests::memory::MemoryGate;
 use feeds::AuthorizerFeeds;
 use metrics::RequestMetrics;
 use readiness::Readiness;
@@ -33,6 +34,7 @@ pub struct ServerState {
     pub metrics: RequestMetrics,
     pub fairness: Arc<FlowController>,
     pub lanes: lanes::RequestLanes,
+    pub memory: MemoryGate,
     pub definitions: CrdCache,
     pub aggregation: AggregatedApis,
     pub usage: UsageCollector,
@@ -52,6 +54,7 @@ impl ServerState {
             metrics: RequestMetrics::new(),
             fairness: Arc::default(),
             lanes: lanes::RequestLanes::default(),
+            memory: MemoryGate::new(config.memory.clone()),
             definitions: CrdCache::new(Arc::new(ConversionWebhookClient::new(outbound()))),
             aggregation: AggregatedApis::new(outbound()),
             usage: UsageCollector::default(),

@@ -311,3 +311,40 @@ async fn clients_can_look_up_custom_kinds() {
         assert!(message.windows(name.len()).any(|part| part == name.as_bytes()), "{name}");
     }
 }
+
+#[tokio::test]
+async fn documents_follow_new_changed_and_deleted_definitions() {
+    let api = Api::start().await;
+    let mut other = definition();
+    other["metadata"]["name"] = "gears.example.com".into();
+    other["spec"]["names"] = json!({"plural": "gears", "kind": "Gear"});
+    let sizes = async || {
+        let [v2, v3] = [api.get("/openapi/v2").await, api.get("/openapi/v3/apis/example.com/v1").await];
+        let text = String::from_utf8(v3.bytes.to_vec()).unwrap();
+        assert_eq!(text.matches(r#""io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta":"#).count(), 1);
+
+        let minimums = |schemas: &Value| {
+            let size = |kind| &schemas[format!("com.example.v1.{kind}")]["properties"]["spec"]["properties"]["size"];
+            ["Widget", "Gear"].map(|kind| size(kind)["minimum"].as_i64())
+        };
+        let found = minimums(&v2.expect(200)["definitions"]);
+        assert_eq!(minimums(&v3.expect(200)["components"]["schemas"]), found);
+        found
+    };
+
+    for (definition, expected) in [(definition(), [Some(1), None]), (other.clone(), [Some(1), Some(1)])] {
+        api.post(DEFINITIONS, &definition).await.expect(201);
+        wait_for(&api, definition["metadata"]["name"].as_str().unwrap(), "Established").await;
+        assert_eq!(sizes().await, expected);
+    }
+
+    let gears = format!("{DEFINITIONS}/gears.example.com");
+    let size = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/size/minimum";
+    *other.pointer_mut(size).unwrap() = 2.into();
+    api.merge(&gears, &other).await.expect(200);
+    assert_eq!(sizes().await, [Some(1), Some(2)]);
+
+    api.delete(&gears).await.expect(200);
+    until(&api, &gears, |code, _| (code == 404).then_some(())).await;
+    assert_eq!(sizes().await, [Some(1), None]);
+}

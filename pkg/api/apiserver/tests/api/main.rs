@@ -28,6 +28,7 @@ mod paths;
 mod pods;
 mod policies;
 mod quota;
+mod readers;
 mod samples;
 #[path = "../../../../store/storage/tests/storage/servers.rs"]
 mod servers;

@@ -36,6 +36,13 @@ impl AggregatedOpenApiSpec {
         Some(Self { tag, paths, definitions })
     }
 
+    /// Whether its paths or definitions could have the name of a custom kind in this group.
+    pub fn names_group(&self, group: &str) -> bool {
+        let (path, definition) = (format!("/apis/{group}/"), Vec::from_iter(group.rsplit('.')).join("."));
+        self.paths.keys().any(|name| name.starts_with(&path))
+            || self.definitions.keys().any(|name| name.starts_with(&definition))
+    }
+
     /// Merges this document into the common one. Existing paths are kept. If another definition already has a name, the
     /// new one is renamed.
     pub fn merge_into(&self, all: &mut Value) {
