@@ -50,3 +50,15 @@ in_lab() {
     hack/images
     PATH=$PWD/build/tools:$PATH CORACLE_WORK_DIR=${CORACLE_WORK_DIR:-lab} "$built/e2e" lab "$@"
 }
+
+# Installs what test/upstream/stock-cluster runs, and puts kubectl on the PATH.
+need_stock_cluster() {
+    [ -d /usr/lib/cni ] || missing_packages+=(containernetworking-plugins)
+    need openssl openssl
+    need_judges
+    install_missing
+    need_conda kubelet kubernetes-node
+    need_conda kube-apiserver kubernetes-server etcd
+    hack/tools
+    PATH=$PWD/build/tools:$PATH
+}

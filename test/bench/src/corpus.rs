@@ -34,6 +34,31 @@ pub struct Corpus {
 impl Corpus {
     /// Reads every `step`th project of the directory's `objects.jsonl.zst`.
     pub fn read(directory: &Path, step: usize) -> anyhow::Result<Self> {
+        Ok(Self::of(Self::projects(directory)?.into_values().step_by(step)))
+    }
+
+    /// Reads these projects, and keeps their workloads from starting pods.
+    pub fn read_stopped(directory: &Path, names: &[&str]) -> anyhow::Result<Self> {
+        let mut projects = Self::projects(directory)?;
+        let mut take = |name: &str| projects.remove(name).with_context(|| format!("the corpus lacks {name}"));
+        let chosen = names.iter().map(|name| Ok(take(name)?.into_iter().filter_map(stopped).collect()));
+        Ok(Self::of(chosen.collect::<anyhow::Result<Vec<_>>>()?.into_iter()))
+    }
+
+    /// The same objects so many times more, each time in other namespaces, without the definitions.
+    pub fn copies(&self, count: usize) -> Self {
+        let blank = self.others.iter().map(|_| Vec::new());
+        let others = blank.chain(std::iter::repeat_n(&self.others, count).flatten().cloned()).collect();
+        Self { definitions: Vec::new(), others }
+    }
+
+    fn of(projects: impl Iterator<Item = Vec<Value>>) -> Self {
+        let is_definition = |object: &Value| object["kind"] == "CustomResourceDefinition";
+        let (definitions, others) = projects.map(|objects| objects.into_iter().partition(is_definition)).unzip();
+        Self { definitions, others }
+    }
+
+    fn projects(directory: &Path) -> anyhow::Result<BTreeMap<String, Vec<Value>>> {
         let path = directory.join("objects.jsonl.zst");
         let mut text = zstd::Decoder::new(std::fs::File::open(&path).with_context(|| path.display().to_string())?)?;
         text.window_log_max(WINDOW_LOG)?;
@@ -42,10 +67,7 @@ impl Corpus {
             let CorpusLine { project, object } = serde_json::from_str(&line?)?;
             projects.entry(project).or_default().extend(harmless(object));
         }
-        let is_definition = |object: &Value| object["kind"] == "CustomResourceDefinition";
-        let projects = projects.into_values().step_by(step);
-        let (definitions, others) = projects.map(|objects| objects.into_iter().partition(is_definition)).unzip();
-        Ok(Self { definitions, others })
+        Ok(projects)
     }
 
     pub fn objects(&self) -> usize {
@@ -79,6 +101,19 @@ fn harmless(mut object: Value) -> Option<Value> {
         object["spec"].as_object_mut()?.remove("conversion");
     }
     object["metadata"].as_object_mut()?.remove("namespace");
+    Some(object)
+}
+
+/// No registry has the images, and the ports of the node are not for these Services.
+fn stopped(mut object: Value) -> Option<Value> {
+    match object["kind"].as_str()? {
+        "Pod" => return None,
+        "Deployment" | "StatefulSet" | "ReplicaSet" | "ReplicationController" => object["spec"]["replicas"] = 0.into(),
+        "DaemonSet" => object["spec"]["template"]["spec"]["nodeSelector"] = json!({"no": "node"}),
+        "Job" | "CronJob" => object["spec"]["suspend"] = true.into(),
+        "Service" if object["spec"]["type"] == "LoadBalancer" => object["spec"]["type"] = "NodePort".into(),
+        _ => {}
+    }
     Some(object)
 }
 

@@ -21,6 +21,7 @@ mod drive;
 mod group;
 mod growth;
 mod hollow;
+mod homelab;
 mod images;
 mod ingress;
 mod load;
@@ -74,6 +75,8 @@ enum Options {
         #[arg(long, default_value = "build/bench-network.json")]
         output: PathBuf,
     },
+    /// Measure a node with forty pods, the objects of 14 projects, operators and monitoring
+    Homelab(homelab::Options),
     /// Measure a server's memory while pods come and go
     Churn(churn::Options),
     /// Measure the cost of the largest requests, and the delays of other clients meanwhile
@@ -201,6 +204,7 @@ fn main() -> ExitCode {
         | Options::Archive { .. }
         | Options::Volumes { .. }
         | Options::Drain { .. }
+        | Options::Homelab(_)
         | Options::Churn(_)
         | Options::Growth(_)
         | Options::Group(_)
@@ -217,6 +221,7 @@ fn main() -> ExitCode {
         Options::Drain { quick, output } => run(|report| drain::all(if quick { 10 } else { 1 }, report), &output),
         Options::Network { gateway, output } => run(|report| network::all(report, gateway), &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
+        Options::Homelab(options) => run_async(async |report| homelab::all(&options, report).await, &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),
         Options::Growth(options) => run(|report| growth::all(&options, report), &options.output),
         Options::Group(GroupOptions { quick, failovers, output }) => {

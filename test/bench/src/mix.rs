@@ -33,17 +33,17 @@ const PATIENCE: Duration = Duration::from_secs(1_800);
 /// The controllers have finished when no pod has started for this long.
 const QUIET: Duration = Duration::from_secs(10);
 
-const JSON: &str = "application/json";
-const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
-const PODS: &str = "/api/v1/pods";
-const SECRETS: &str = "/api/v1/secrets";
-const SERVICES: &str = "/api/v1/services";
-const MAPS: &str = "/api/v1/configmaps";
-const WORKLOADS: &str = "/apis/apps/v1/deployments";
-const INGRESSES: &str = "/apis/networking.k8s.io/v1/ingresses";
-const SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
-const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub const JSON: &str = "application/json";
+pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+pub const METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
+pub const PODS: &str = "/api/v1/pods";
+pub const SECRETS: &str = "/api/v1/secrets";
+pub const SERVICES: &str = "/api/v1/services";
+pub const MAPS: &str = "/api/v1/configmaps";
+pub const WORKLOADS: &str = "/apis/apps/v1/deployments";
+pub const INGRESSES: &str = "/apis/networking.k8s.io/v1/ingresses";
+pub const SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
+pub const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
 /// The watches of operators for certificates, ingress, metrics, GitOps and databases.
 const OPERATORS: [&[(&str, &str)]; 5] = [
@@ -129,7 +129,7 @@ async fn phase(
 
 /// Reads the events of one operator's watches on one connection. Like an informer, it starts again if the server ends a
 /// watch. Returns only if a request fails.
-async fn operate(target: Target, watches: &[(&'static str, &'static str)]) -> anyhow::Result<()> {
+pub async fn operate(target: Target, watches: &[(&'static str, &'static str)]) -> anyhow::Result<()> {
     let connection = &Mutex::new(target.connect().await?);
     let follow = |(path, accept): (&str, &'static str)| {
         let path = format!("{path}?watch=true&allowWatchBookmarks=true");
