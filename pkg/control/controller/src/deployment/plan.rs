@@ -60,6 +60,8 @@ pub(super) fn shrink_old(deployment: &Deployment, new: &ReplicaSet, old: &[Repli
         sizes[i] -= cut;
         healthy_left -= cut;
     }
+
+    assert!(old.iter().zip(&sizes).all(|(set, wanted)| *wanted <= size(set)), "an old set grows, to one of {sizes:?}");
     changes(old, &sizes)
 }
 

@@ -207,6 +207,12 @@ pub(super) fn steps(
     {
         view.update(&mut steps);
     }
+
+    for step in &steps {
+        let StatefulSetStep::Create(number, _) = step else { continue };
+        assert!(matches!(view.pods.get(number), Some(None)), "pod {number} exists already, or is not wanted");
+        assert!(is_parallel(set) || steps.len() == 1, "an ordered set creates a pod beside other steps: {steps:?}");
+    }
     steps
 }
 
