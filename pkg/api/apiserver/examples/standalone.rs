@@ -98,5 +98,6 @@ fn config(pki: &Pki, storage: storage::Storage, secure_port: u16) -> Outcome<Con
         one_of_several: false,
         joining: None,
         snapshots: None,
+        memory: Arc::new(api_fixture::FakeMemory::default()),
     })
 }

@@ -29,7 +29,7 @@ pub fn port_states(ports: &ListeningPorts, ingresses: &[Arc<Ingress>], http: u16
 
     let mut states: Vec<_> = open.map(|site| PortState { port: site.port, failure: None }).collect();
     states.extend(ports.failed().iter().map(|(port, error)| PortState { port: *port, failure: Some(error.kind()) }));
-    states.sort_by(|left, right| left.port.cmp(&right.port));
+    states.sort_by_key(|state| state.port);
     states
 }
 

@@ -31,7 +31,7 @@ const PACKET_BYTES_MAX: usize = 64 << 10;
 /// With so many packets under way, the sender's buffer fills.
 const OUTBOX_PACKETS_MAX: usize = 256;
 /// So many unread bytes make a Unix socket unwritable, which for TCP means that it is still connecting.
-pub(crate) const PLUG: [u8; 96 << 10] = [0; 96 << 10];
+pub(crate) static PLUG: [u8; 96 << 10] = [0; 96 << 10];
 
 /// Between half and twice the usual time, and now and then ten times that.
 pub(crate) fn around(usual: Duration, random: &mut impl Rng) -> Duration {
