@@ -321,7 +321,8 @@ async fn subresources_and_reviews_support_protobuf() {
 
 #[tokio::test]
 async fn large_answers_are_compressed_in_both_encodings() {
-    let api = Api::start().await;
+    // The server's own writes would change the revision between two lists.
+    let api = Api::without_tasks().await;
     let small = api.request("GET", MAPS).header("accept-encoding", "gzip").body(Full::default()).unwrap();
     assert!(!api.ask(small).await.headers.contains_key("content-encoding"));
     for i in 0..3 {

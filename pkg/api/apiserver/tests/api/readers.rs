@@ -29,15 +29,14 @@ const VIEWS: [&str; 3] = ["", ";as=Table;v=v1;g=meta.k8s.io", ";as=PartialObject
 const OBJECTS: usize = 80;
 const OBJECT_BYTES: usize = 50_000;
 const READERS: usize = 50;
-/// A megabyte of items and a chunk.
-const READER_BYTES: usize = 1_400_000;
+/// A megabyte of items, in buffers that may be half empty. A copy of the collection is twice as much.
+const READER_BYTES: usize = 2_200_000;
 
 async fn api_with(collections: &[&str]) -> Api {
     let keys = SecretKeys::default();
     keys.set(Some(SecretKey::generate().unwrap()), Vec::new());
     let encryption = storage::Encryption { prefix: registry::SECRET_KEYS, keys };
     let api = Api::start_with(|store| store.encryption = encryption).await;
-    api.post("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}})).await.expect(201);
     api.post(DEFINITIONS, &custom::definition()).await.expect(201);
     custom::wait_for(&api, "widgets.example.com", "Established").await;
 
