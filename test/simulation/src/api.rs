@@ -12,9 +12,9 @@ use http::Request;
 use pki::{CertificateAuthority, KeyPair, TlsIdentity};
 use serde_json::Value;
 
-use crate::cluster::SERVERS;
 use crate::sandbox;
 
+pub const SERVERS: [u8; 3] = [1, 2, 3];
 /// The cluster's files that a client needs. The director copies them from the first server.
 pub const TRUST: [&str; 3] = ["server-ca.crt", "client-ca.crt", "client-ca.key"];
 const LIMIT: Duration = Duration::from_secs(8);

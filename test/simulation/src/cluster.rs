@@ -17,12 +17,11 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use crate::api::{Api, TRUST};
-use crate::director::seeded;
+use crate::api::{Api, SERVERS, TRUST};
 use crate::history::{Happening, History};
+use crate::random::seeded;
 use crate::sandbox;
 
-pub const SERVERS: [u8; 3] = [1, 2, 3];
 pub const NODES: [u8; 3] = [4, 5, 6];
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);

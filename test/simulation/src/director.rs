@@ -1,32 +1,23 @@
 //! The course of one seed.
 
-use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use futures::future::try_join_all;
-use rand::SeedableRng as _;
-use rand::rngs::StdRng;
 use simulated_kernel::Control;
 use tokio::time::timeout;
 
 use crate::api::Api;
 use crate::clients::Clients;
 use crate::cluster::Cluster;
+use crate::random::seeded;
 use crate::{faults, rules, stories};
 
 /// No fault begins after this time.
 const TROUBLE: Duration = Duration::from_mins(2);
 /// For each phase. A run that needs more hangs.
 const PHASE_LIMIT: Duration = Duration::from_mins(10);
-
-/// Random numbers that depend on nothing but the key. So a change of the product keeps the faults of a seed.
-pub fn seeded(key: impl Hash) -> StdRng {
-    let mut hasher = DefaultHasher::new();
-    key.hash(&mut hasher);
-    StdRng::seed_from_u64(hasher.finish())
-}
 
 pub fn run(seed: u64) -> Result<()> {
     let control = Control::enter().context("this needs Linux 5.9 with seccomp")?;

@@ -12,6 +12,7 @@ mod director;
 mod faults;
 mod history;
 mod node;
+mod random;
 mod rules;
 mod sandbox;
 mod stories;

@@ -18,9 +18,8 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 pub use self::ledger::LEDGER;
-use crate::api::Api;
-use crate::cluster::SERVERS;
-use crate::director::seeded;
+use crate::api::{Api, SERVERS};
+use crate::random::seeded;
 
 const REGISTER_CLIENTS: u32 = 2;
 const WATCHERS: usize = 2;
