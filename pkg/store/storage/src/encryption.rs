@@ -4,15 +4,14 @@
 //! An encrypted body is `sealed:`, the revision, `:`, and a text of [`SecretKeys`]. That text has the offset of the
 //! revision in the object (4 bytes, little-endian) and the object, and is bound to the object's key.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use mvcc::{Operation, Record};
 use pki::SecretKeys;
 
 use crate::StoredObject;
-use crate::forms::RecordForms;
+use crate::sealed::{MARK, SealedBody};
 
-const MARK: &[u8] = b"sealed:";
 /// The start of the keys of the servers' own records that are encrypted too.
 pub(crate) const PRIVATE_KEYS: &[u8] = b"/coracle/private/";
 
@@ -22,12 +21,6 @@ pub struct Encryption {
     /// The common start of their keys.
     pub prefix: &'static str,
     pub keys: SecretKeys,
-}
-
-/// The ciphertext of a record, if it has one.
-pub(crate) fn encrypted(record: &Record) -> Option<&[u8]> {
-    let (head, tail) = record.body().starts_with(MARK).then(|| record.body_around_stamp())?;
-    tail.strip_prefix(b":").filter(|_| head == MARK)
 }
 
 /// The IDs of the keys of all encrypted bodies in raw bytes of the store's files. There, a body follows its length, whose
@@ -69,35 +62,7 @@ impl Encryption {
     }
 
     fn open_with(&self, record: Arc<Record>, is_shared: bool) -> StoredObject {
-        let sealed =
-            encrypted(&record).map(|_| SealedBody { keys: self.keys.clone(), is_shared, plain: OnceLock::new() });
+        let sealed = SealedBody::of(&record, &self.keys, is_shared);
         StoredObject::with_seal(record, sealed)
-    }
-}
-
-/// What opens an encrypted record. A clone from before the first read decrypts for itself, and so frees its own copy.
-#[derive(Clone, Debug)]
-pub(crate) struct SealedBody {
-    keys: SecretKeys,
-    is_shared: bool,
-    plain: OnceLock<Arc<Record>>,
-}
-
-impl SealedBody {
-    /// The decrypted record, or `record` itself if that cannot be decrypted.
-    pub(crate) fn open(&self, record: &Arc<Record>) -> &Arc<Record> {
-        self.plain.get_or_init(|| {
-            let forms = if self.is_shared { RecordForms::of(record) } else { None };
-            let plain = forms.map_or_else(|| self.decrypt(record), |forms| forms.plaintext(|| self.decrypt(record)));
-            plain.unwrap_or_else(|| record.clone())
-        })
-    }
-
-    fn decrypt(&self, record: &Record) -> Option<Arc<Record>> {
-        let plain = self.keys.decrypt(record.key(), encrypted(record)?).inspect_err(|error| {
-            tracing::error!(key = %String::from_utf8_lossy(record.key()), error = error.to_string(), "cannot decrypt a stored object");
-        });
-        let (stamp_at, body) = plain.as_deref().ok()?.split_first_chunk()?;
-        Some(Arc::new(record.rewritten(record.attributes(), body, u32::from_le_bytes(*stamp_at) as usize)))
     }
 }

@@ -25,6 +25,7 @@ mod list;
 mod object;
 mod rekey;
 mod resource_version;
+mod sealed;
 mod state;
 mod storage;
 mod update;

@@ -7,8 +7,8 @@ use mvcc::{Record, Revision};
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Map, Value};
 
-use crate::encryption::SealedBody;
 use crate::forms::RecordForms;
+use crate::sealed::SealedBody;
 use crate::{SelectorAttributes, StoredAttributes};
 
 /// An object to be stored. It is encoded once, before the write is proposed, with an empty slot for its

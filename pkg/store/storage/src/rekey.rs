@@ -9,7 +9,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mvcc::{Operation, Precondition, Record};
 use pki::SecretKeys;
 
-use crate::encryption::{PRIVATE_KEYS, encrypted};
+use crate::encryption::PRIVATE_KEYS;
+use crate::sealed::encrypted;
 use crate::{Storage, StorageError};
 
 /// Objects that are encrypted anew at a time. They share a sync.

@@ -20,7 +20,7 @@ use super::aggregation::AggregatedOpenApiSpec;
 use super::definitions::{CrdCache, StoredCrd};
 use super::pieces::{self, DocumentPieces, OpenMaps};
 use crate::lanes;
-use crate::requests::memory::MemoryGate;
+use crate::memory::MemoryGate;
 
 const V2_MAPS: OpenMaps = [&["definitions"], &["paths"]];
 const V3_MAPS: OpenMaps = [&["components", "schemas"], &["paths"]];

@@ -3,6 +3,7 @@
 pub mod accept;
 pub mod body;
 pub mod compress;
+pub mod limits;
 pub mod negotiate;
 pub mod path;
 pub mod query;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use apimachinery::ApiResult;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{dispatch, limits};
+use super::dispatch;
+use crate::http::limits;
 use crate::http::path::RequestInfo;
 use crate::http::query::QueryParameters;
 use crate::state::ServerState;

@@ -18,8 +18,9 @@ use tokio::sync::SemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
-use super::{dispatch, limits};
+use super::dispatch;
 use crate::http::body::{REQUEST_BODY_MAX, RequestBody};
+use crate::http::limits;
 use crate::http::path::RequestInfo;
 use crate::http::query::QueryParameters;
 use crate::http::respond::Response;

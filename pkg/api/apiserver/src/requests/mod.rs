@@ -4,8 +4,6 @@ mod auditing;
 mod dispatch;
 mod freshness;
 mod isolation;
-mod limits;
-pub mod memory;
 pub mod peer;
 pub mod pipeline;
 mod width;

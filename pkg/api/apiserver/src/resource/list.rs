@@ -12,7 +12,7 @@ use super::splice::ListSplicer;
 use super::{options, table, untyped};
 use crate::http::negotiate::{NegotiatedMedia, Representation};
 use crate::http::respond::{self, Response};
-use crate::requests::memory;
+use crate::memory::ListTurn;
 use crate::state::RequestContext;
 
 pub async fn list(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<Response> {
@@ -24,7 +24,11 @@ pub async fn list(context: &RequestContext<'_>, found: VersionedResource<'_>) ->
 
     let listed = context.registry().list(found.resource, context.scope(found), &query);
     let size = listed.iter().flat_map(|page| &page.items).map(StoredObject::stored_size).sum();
-    let turn = memory::turn_for_list(context, size).await?;
+    let turn = match context.is_in_process {
+        // The loops of this process read at once, and must not wait behind a stalled client.
+        true => ListTurn::default(),
+        false => context.server.memory.turn_for_list(size, &context.query).await?,
+    };
     answer(context, found, listed, media).map(|response| turn.held_by(response))
 }
 

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 
 use super::joining::ClusterAdminApi;
 use super::snapshots::SnapshotService;
+use crate::memory::ProcessMemory;
 use crate::outbound::KubeletDialer;
-use crate::requests::memory::ProcessMemory;
 
 pub struct Config {
     pub registry: Arc<Registry>,

@@ -7,10 +7,10 @@ use apimachinery::ApiResult;
 use http_body_util::BodyExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::limits;
 use crate::http::body::ResponseBody;
+use crate::http::limits;
+use crate::http::query::QueryParameters;
 use crate::http::respond::Response;
-use crate::state::RequestContext;
 
 /// Memory is short if less than this would remain.
 const RESERVE: usize = 32 << 20;
@@ -49,9 +49,23 @@ impl MemoryGate {
         self.memory.give_back();
         has_room()
     }
+
+    /// Waits until a list of `size` stored bytes may be sent.
+    pub async fn turn_for_list(&self, size: usize, query: &QueryParameters<'_>) -> ApiResult<ListTurn> {
+        if size < LARGE_LIST || self.make_room(READER) {
+            return Ok(ListTurn::default());
+        }
+
+        let patience = limits::patience(limits::deadline(query).ok());
+        match tokio::time::timeout(patience, self.lists.clone().acquire_owned()).await {
+            Ok(Ok(turn)) => Ok(ListTurn(Some(turn))),
+            _ => Err(limits::too_many()),
+        }
+    }
 }
 
 /// Empty while there is enough memory.
+#[derive(Default)]
 pub struct ListTurn(Option<OwnedSemaphorePermit>);
 
 impl ListTurn {
@@ -64,19 +78,5 @@ impl ListTurn {
                 frame
             }))
         })
-    }
-}
-
-/// Waits until a list of `size` stored bytes may be sent. The loops of this process read at once, and do not wait.
-pub async fn turn_for_list(context: &RequestContext<'_>, size: usize) -> ApiResult<ListTurn> {
-    let gate = &context.server.memory;
-    if size < LARGE_LIST || context.is_in_process || gate.make_room(READER) {
-        return Ok(ListTurn(None));
-    }
-
-    let patience = limits::patience(limits::deadline(&context.query).ok());
-    match tokio::time::timeout(patience, gate.lists.clone().acquire_owned()).await {
-        Ok(Ok(turn)) => Ok(ListTurn(Some(turn))),
-        _ => Err(limits::too_many()),
     }
 }

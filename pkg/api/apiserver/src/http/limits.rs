@@ -5,7 +5,7 @@ use std::time::Duration;
 use apimachinery::duration::parse_go_duration;
 use apimachinery::{ApiError, ApiResult};
 
-use crate::http::query::QueryParameters;
+use super::query::QueryParameters;
 
 /// The limit for requests that are not long-running; clients may ask for less.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
