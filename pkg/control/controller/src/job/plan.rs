@@ -291,7 +291,8 @@ fn finish(view: &JobView<'_>, counted: &CountedPods, end: Option<JobEnd>, plan: 
     // A suspended job may end without having been resumed.
     status.start_time.get_or_insert(Time(view.now));
     if end.success {
-        status.completion_time = Some(Time(view.now));
+        // The start may come from a clock that was ahead, and the server refuses an earlier end.
+        status.completion_time = status.start_time.clone().max(Some(Time(view.now)));
         plan.events.push((false, "Completed".into(), "Job completed".into()));
     } else {
         plan.events.push((true, end.reason, end.message));

@@ -56,6 +56,12 @@ fn creates_up_to_parallelism_and_what_is_left() {
 }
 
 #[test]
+fn a_job_that_started_under_a_wrong_clock_completes() {
+    let plan = run(&job(json!({}), json!({ "startTime": at(300).to_string(), "succeeded": 3 })), &[]);
+    assert_eq!(plan.status.completion_time.map(|time| time.0), Some(at(300)));
+}
+
+#[test]
 fn each_finished_pod_is_counted_once() {
     let job = job(json!({ "completions": 1 }), Value::Null);
     let pods = [pod("a", "Succeeded", true, None)];
