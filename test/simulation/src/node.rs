@@ -205,7 +205,8 @@ impl FakeNode {
         let mut report = Report::after_start(pod["spec"]["restartPolicy"].as_str());
         let has_ended = ["Succeeded", "Failed"].contains(&pod.str_at("status/phase"));
         let may_run = !asks_for_permit(pod) || self.permitted.contains_key(pod.uid());
-        let answer = if pod.is_deleting() && pod["metadata"]["deletionGracePeriodSeconds"] != 0 {
+        let is_held = pod["metadata"]["deletionGracePeriodSeconds"] == 0 && !pod.finalizers().is_empty();
+        let answer = if pod.is_deleting() && !is_held {
             self.api.send("DELETE", &path, &fake_kubelet::removal(pod)).await
         } else if !pod.is_deleting() && !has_ended && !is_ready(pod) && may_run {
             let mut free = (2..255).map(|last| format!("10.42.{}.{last}", self.number));
