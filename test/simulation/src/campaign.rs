@@ -69,7 +69,7 @@ fn seeds(options: &CampaignOptions) -> Result<Box<dyn Iterator<Item = u64> + Sen
     let known: Vec<u64> = known.collect::<Result<_, _>>().context("failed-seeds.tsv")?;
     let (seconds, mut deadline) = (options.seconds.unwrap_or(120), None);
     let new = (u64::from(rand::random::<u32>())..)
-        .take_while(move |_| Instant::now() < *deadline.get_or_insert_with(|| end(seconds)));
+        .take_while(move |_| *deadline.get_or_insert_with(|| end(seconds)) > Instant::now());
     Ok(Box::new(known.into_iter().chain(new)))
 }
 
