@@ -127,6 +127,11 @@ impl<'de> de::SeqAccess<'de> for &mut Tokenizer<'de> {
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         if self.has_element()? { seed.deserialize(&mut **self).map(Some) } else { Ok(None) }
     }
+
+    // Without a hint, a vector begins with room for four. Most lists of containers, volumes and rules have one large element.
+    fn size_hint(&self) -> Option<usize> {
+        Some(usize::from(!self.is_at_end_of_array()))
+    }
 }
 
 impl<'de> de::MapAccess<'de> for &mut Tokenizer<'de> {

@@ -101,3 +101,9 @@ fn only_texts_have_a_limit_of_depth() {
     let deep = (0..150).fold(Value::Null, |inner, _| json!([inner]));
     assert_eq!(from_value::<Value>(&deep).expect("a value"), deep);
 }
+
+#[test]
+fn a_list_of_one_has_no_spare_room() {
+    let lists: Vec<Vec<String>> = super::from_str(r#"[[ ], ["a"]]"#).unwrap();
+    assert_eq!([lists[0].capacity(), lists[1].capacity()], [0, 1]);
+}

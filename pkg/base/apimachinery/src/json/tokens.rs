@@ -141,6 +141,10 @@ impl<'a> Tokenizer<'a> {
         self.has_more(b']', "`,` or `]`")
     }
 
+    pub fn is_at_end_of_array(&self) -> bool {
+        self.text[self.at..].trim_ascii_start().starts_with(']')
+    }
+
     /// Reads the next key of an object and its colon, or leaves the object.
     pub fn key(&mut self) -> Result<Option<&str>> {
         if !self.has_more(b'}', "`,` or `}`")? {
