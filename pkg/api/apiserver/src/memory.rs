@@ -1,10 +1,13 @@
 //! Lets large requests take turns when the process is near the limit of its memory. Small ones, such as those for Leases and
 //! the status of nodes, never wait here.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use apimachinery::ApiResult;
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::http::body::ResponseBody;
@@ -18,8 +21,10 @@ const RESERVE: usize = 32 << 20;
 const LARGE_LIST: usize = 1 << 20;
 /// The buffers of one reader of a large list.
 const READER: usize = 4 << 20;
-/// More than one, so that a stalled reader does not stop the others.
-const LIST_TURNS: usize = 4;
+/// For each team, so that its stalled readers stop no other.
+const LIST_TURNS: usize = 2;
+/// Caches that are emptied more often than this cost time and free nothing.
+const GIVE_BACK_EVERY: Duration = Duration::from_millis(200);
 
 /// The memory of this process.
 pub trait ProcessMemory: Send + Sync {
@@ -31,12 +36,14 @@ pub trait ProcessMemory: Send + Sync {
 
 pub struct MemoryGate {
     memory: Arc<dyn ProcessMemory>,
-    lists: Arc<Semaphore>,
+    given_back: Mutex<Option<Instant>>,
+    /// By the team that holds them or waits for them.
+    list_turns: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
 impl MemoryGate {
     pub fn new(memory: Arc<dyn ProcessMemory>) -> Self {
-        Self { memory, lists: Arc::new(Semaphore::new(LIST_TURNS)) }
+        Self { memory, given_back: Mutex::default(), list_turns: Mutex::default() }
     }
 
     /// Gives memory back if there is no room for so many bytes. Returns whether there is room then.
@@ -46,21 +53,44 @@ impl MemoryGate {
             return true;
         }
 
+        let mut given_back = self.given_back.lock();
+        if given_back.is_some_and(|at| at.elapsed() < GIVE_BACK_EVERY) {
+            return false;
+        }
+        *given_back = Some(Instant::now());
+        drop(given_back);
+
         self.memory.give_back();
         has_room()
     }
 
     /// Waits until a list of `size` stored bytes may be sent.
-    pub async fn turn_for_list(&self, size: usize, query: &QueryParameters<'_>) -> ApiResult<ListTurn> {
+    pub async fn turn_for_list(&self, size: usize, user: &str, query: &QueryParameters<'_>) -> ApiResult<ListTurn> {
         if size < LARGE_LIST || self.make_room(READER) {
             return Ok(ListTurn::default());
         }
 
         let patience = limits::patience(limits::deadline(query).ok());
-        match tokio::time::timeout(patience, self.lists.clone().acquire_owned()).await {
+        match tokio::time::timeout(patience, self.turns_of(team_of(user)).acquire_owned()).await {
             Ok(Ok(turn)) => Ok(ListTurn(Some(turn))),
             _ => Err(limits::too_many()),
         }
+    }
+
+    fn turns_of(&self, team: &str) -> Arc<Semaphore> {
+        let mut all = self.list_turns.lock();
+        all.retain(|_, turns| turns.strong_count() > 0);
+        let turns = all.get(team).and_then(Weak::upgrade).unwrap_or_else(|| Arc::new(Semaphore::new(LIST_TURNS)));
+        all.insert(team.to_owned(), Arc::downgrade(&turns));
+        turns
+    }
+}
+
+/// The ServiceAccounts of a namespace are one team, because its editors can make any number of them.
+fn team_of(user: &str) -> &str {
+    match user.rsplit_once(':') {
+        Some((namespace, _)) if user.starts_with("system:serviceaccount:") => namespace,
+        _ => user,
     }
 }
 
@@ -78,5 +108,18 @@ impl ListTurn {
                 frame
             }))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_accounts_of_a_namespace_share_their_turns_and_other_users_do_not() {
+        let is_shared = |one, other| team_of(one) == team_of(other);
+        assert!(is_shared("system:serviceaccount:shop:a", "system:serviceaccount:shop:b"));
+        assert!(!is_shared("system:serviceaccount:shop:a", "system:serviceaccount:blog:a"));
+        assert!(!is_shared("system:node:a", "system:node:b"));
     }
 }

@@ -32,12 +32,19 @@ pub struct ItemEncoder {
 }
 
 impl ItemEncoder {
+    fn found(&self) -> ApiResult<VersionedResource<'_>> {
+        let version = self.resource.version(self.version).ok_or_else(ApiError::page_not_found)?;
+        Ok(VersionedResource { resource: &self.resource, version })
+    }
+
+    fn served_form(&self, stored: StoredObject) -> ApiResult<StoredObject> {
+        if self.as_stored { Ok(stored) } else { registry::current_form(&self.resource, stored) }
+    }
+
     /// Whole objects in the stored version keep their `apiVersion` and `kind`: the splicer skips them without a copy.
     fn encode(&self, stored: StoredObject) -> ApiResult<Bytes> {
-        let Self { resource, media, .. } = self;
-        let version = resource.version(self.version).ok_or_else(ApiError::page_not_found)?;
-        let found = VersionedResource { resource, version };
-        let stored = if self.as_stored { stored } else { registry::current_form(resource, stored)? };
+        let (found, media) = (self.found()?, &self.media);
+        let stored = self.served_form(stored)?;
 
         if render::is_message(*media) {
             return render::message(found, &stored);
@@ -47,7 +54,8 @@ impl ItemEncoder {
         }
         if !render::is_stored_json(found, *media) {
             let tree = self.shaped(found, render::needed_tree(found, stored.body(), *media)?);
-            return serialized(&tree, *media).map(Bytes::from);
+            // A slow reader holds the item, so it gets no spare capacity.
+            return serialized(&tree, *media).map(|item| item.into_boxed_slice().into());
         }
         match self.table {
             Some(options) => table::stored_row(found, options, stored.body(), self.now).map(Bytes::from),
@@ -66,15 +74,15 @@ impl ItemEncoder {
     }
 
     fn length(&self, stored: &StoredObject) -> ApiResult<usize> {
+        if !render::is_message(self.media) {
+            return Ok(self.encode(stored.clone())?.len());
+        }
+
+        let (found, stored) = (self.found()?, self.served_form(stored.clone())?);
         // Only the stored form of an object has this length, because other forms are new records.
-        let is_cached = render::is_message(self.media)
-            && self.version == self.resource.storage_version
-            && self.resource.group == self.resource.storage_group;
-        let stored = stored.clone();
-        let stored = if self.as_stored { stored } else { registry::current_form(&self.resource, stored)? };
-        match stored.encoding_length().filter(|_| is_cached) {
+        match stored.encoding_length().filter(|_| found.is_stored_form()) {
             Some(length) => Ok(length),
-            None => Ok(self.encode(stored)?.len()),
+            None => Ok(render::message(found, &stored)?.len()),
         }
     }
 }

@@ -27,7 +27,7 @@ pub async fn list(context: &RequestContext<'_>, found: VersionedResource<'_>) ->
     let turn = match context.is_in_process {
         // The loops of this process read at once, and must not wait behind a stalled client.
         true => ListTurn::default(),
-        false => context.server.memory.turn_for_list(size, &context.query).await?,
+        false => context.server.memory.turn_for_list(size, &context.user.name, &context.query).await?,
     };
     answer(context, found, listed, media).map(|response| turn.held_by(response))
 }
