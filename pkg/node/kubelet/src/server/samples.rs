@@ -68,7 +68,15 @@ impl ContainerSampler {
 
         let is_unknown = |sample: &ContainerSample| sample.counters.cpu_nanos.is_none();
         if samples.iter().any(is_unknown) || self.runtime_asked.lock().is_none_or(|at| at.elapsed() >= LAYERS_AGE_MAX) {
-            let all = kubelet.runtime.list_container_stats().await?;
+            // One shim that fails must not take the numbers of the cgroups with it.
+            let all = match kubelet.runtime.list_container_stats().await {
+                Ok(all) => all,
+                Err(error) if samples.iter().all(is_unknown) => return Err(error),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot measure the writable layers of containers");
+                    Vec::new()
+                }
+            };
             *self.runtime_asked.lock() = Some(Instant::now());
             for stats in all {
                 let id = stats.attributes.as_ref().map(|attributes| &attributes.id);
