@@ -131,8 +131,8 @@ impl Cluster {
         &self.hosts[..SERVERS.len()]
     }
 
-    /// The second and the third server join at the same time.
-    pub async fn start(self: &Rc<Self>) -> Result<()> {
+    /// The second and the third server join in turn, or at the same time.
+    pub async fn start(self: &Rc<Self>, join_in_turn: bool) -> Result<()> {
         fs::write(sandbox::path("audit.yaml"), AUDIT_POLICY)?;
         for position in 0..self.hosts.len() {
             let cluster = self.clone();
@@ -154,7 +154,8 @@ impl Cluster {
         }
         for host in &self.hosts {
             self.change(host, |hardware| hardware.is_off = false)?;
-            first.is_ready.subscribe().wait_for(|is_ready| *is_ready).await?;
+            let awaited = if join_in_turn && host.is_server() { host } else { first };
+            awaited.is_ready.subscribe().wait_for(|is_ready| *is_ready).await?;
         }
         for server in self.servers() {
             server.is_ready.subscribe().wait_for(|is_ready| *is_ready).await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use futures::future::try_join_all;
+use rand::Rng as _;
 use simulated_kernel::Control;
 use tokio::time::timeout;
 
@@ -34,7 +35,8 @@ pub fn run(seed: u64) -> Result<()> {
 
 pub async fn play(cluster: &Rc<Cluster>, seed: u64) -> Result<()> {
     let joins = cluster.servers()[1..].iter().map(|it| faults::disturb_join(cluster, it, seeded((seed, &it.name))));
-    let start = async { tokio::try_join!(cluster.start(), try_join_all(joins)) };
+    let join_in_turn = seeded((seed, "joins")).random();
+    let start = async { tokio::try_join!(cluster.start(join_in_turn), try_join_all(joins)) };
     timeout(PHASE_LIMIT, start).await.context("the cluster does not start")??;
 
     let api = Api::of_all_servers("admin")?;

@@ -61,6 +61,8 @@ const FAULTS: [Fault; 15] = [
 
 /// In seconds. Pods with permits move after 80.
 const NODE_ABSENCE: Range<f64> = 40.0..120.0;
+/// A join takes about so many syncs and packets, one after another.
+const JOIN_STEPS: u32 = 30;
 const ROTATIONS: [&str; 3] =
     ["secrets-encrypt rotate-keys", "certificate rotate-service-account-key", "certificate rotate"];
 
@@ -93,10 +95,11 @@ pub async fn disturb_join(cluster: &Cluster, server: &Host, mut random: StdRng) 
     let known = cluster.history.records().len();
     let has_asked = |record: &Record| record.what.says("requests to join") && record.what.says(&server.name);
     while !cluster.history.records()[known..].iter().any(has_asked) {
-        sleep(Duration::from_millis(50)).await;
+        sleep(Duration::from_millis(10)).await;
     }
 
-    sleep(Duration::from_millis(random.random_range(0..600))).await;
+    let Hardware { sync_time, latency, .. } = server.hardware();
+    sleep((JOIN_STEPS * (sync_time + latency)).mul_f64(random.random())).await;
     cluster.history.note("director", &format!("Crash, {}", server.name));
     server.signal(Signal::KILL)
 }

@@ -1,6 +1,7 @@
 //! Clients that note all that they see. Each request goes to a random server, also to one that is cut off.
 
 mod ledger;
+mod namespaces;
 mod registers;
 mod watchers;
 
@@ -34,6 +35,8 @@ pub struct Observations {
     pub watchers: Vec<Watcher>,
     /// The names of the Secrets whose creation was acknowledged.
     pub ledger: Vec<String>,
+    /// Each server that did not know a namespace after its creation, with that namespace.
+    pub denied_namespaces: Vec<(String, String)>,
 }
 
 pub struct Clients {
@@ -66,7 +69,8 @@ impl Clients {
     pub async fn work(&self, seed: u64) {
         let registers =
             join_all((0..REGISTER_CLIENTS).map(|number| self.use_registers(seeded((seed, "client", number)))));
-        tokio::join!(registers, self.keep_ledger(seeded((seed, "ledger"))));
+        let namespaces = self.use_new_namespaces(seeded((seed, "namespaces")));
+        tokio::join!(registers, namespaces, self.keep_ledger(seeded((seed, "ledger"))));
     }
 
     /// Never returns.

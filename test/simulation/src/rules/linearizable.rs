@@ -9,5 +9,8 @@ pub fn violations(seen: &Observations) -> Vec<String> {
             found.push(format!("in the register {name}, no order explains {:?}", unexplained.operation));
         }
     }
+    for (server, namespace) in &seen.denied_namespaces {
+        found.push(format!("{server} did not find the namespace {namespace} after its creation"));
+    }
     found
 }
