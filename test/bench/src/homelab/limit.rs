@@ -14,7 +14,7 @@ use crate::report::Report;
 const LIMIT: usize = 192 << 20;
 const ROUNDS: usize = 20;
 
-/// Reports the rounds that the server survives, with a restart in the middle.
+/// Reports the rounds that the server survives, and whether it survives a restart and one more.
 pub async fn survive(machine: &mut Machine, clients: &Clients, report: &mut Report) -> anyhow::Result<()> {
     if !machine.is_coracle() {
         return Ok(());
@@ -32,24 +32,21 @@ mkdir -p $group && echo {LIMIT} >$group/$limit && echo $$ >$group/cgroup.procs &
     machine.host.stand_in("limited", &script)?;
     machine.host.program = "limited".into();
 
-    let (mut rounds, mut longest) = (0, Duration::ZERO);
-    for _ in 0..2 {
-        if restart(machine).await.is_err() {
-            break;
-        }
+    let mut rounds = 0;
+    if restart(machine).await.is_ok() {
         clients.take_longest_renewal();
-        let before = rounds;
-        while rounds < before + ROUNDS / 2 && round(&machine.target, rounds).await.is_ok() {
+        while rounds < ROUNDS && round(&machine.target, rounds).await.is_ok() {
             rounds += 1;
         }
-        longest = longest.max(clients.take_longest_renewal());
-        if machine.host.check_alive().is_err() {
-            break;
-        }
     }
+    let longest = clients.take_longest_renewal();
+    let starts_again = machine.host.check_alive().is_ok()
+        && restart(machine).await.is_ok()
+        && round(&machine.target, ROUNDS).await.is_ok();
 
     let lost = fs::read_to_string(machine.host.log_path())?.matches("lost the lease").count();
-    let note = format!("(leases lost: {lost}; slowest renewal {:.2} s)", longest.as_secs_f64());
+    let note =
+        format!("(and a restart: {starts_again}; leases lost: {lost}; slowest renewal {:.2} s)", longest.as_secs_f64());
     report.add("homelab: rounds of 20 that it survives in 192 MiB", machine.name, rounds as f64, "", note);
     machine.host.program = program;
     restart(machine).await
