@@ -1,9 +1,9 @@
 //! Checks the flags and the machine before a node starts.
 
 use anyhow::{Context as _, bail};
+use component_base::programs::is_installed;
 use futures::future::LocalBoxFuture;
 use host::cgroups;
-use host::requirements::is_installed;
 use kubelet::config::RuntimeChoice;
 
 use crate::cni_directories::CniDirectories;

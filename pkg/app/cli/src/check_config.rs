@@ -4,12 +4,13 @@
 use std::path::Path;
 
 use anyhow::bail;
+use component_base::programs::is_installed;
 use config::invocation::ServiceInvocation;
 use config::{CheckOptions, NetworkOptions, config_file, files, unit};
 use host::cgroups;
 use host::finding::HostCheckResult;
 use host::network_trial::NetworkUse;
-use host::requirements::{free_bytes, is_installed};
+use host::requirements::free_bytes;
 use kubelet_images::containerd::{self, snapshotter};
 
 use crate::installed_programs::kubectl_download;

@@ -28,9 +28,9 @@ fn socket() -> String {
 }
 
 pub fn kubectl(options: &PassthroughArgs) -> anyhow::Result<()> {
-    let mut command = Command::new("kubectl");
+    let mut command = component_base::programs::command("kubectl");
     let is_chosen = |argument: &OsString| argument.to_string_lossy().starts_with("--kubeconfig");
-    if host::requirements::is_installed("kubectl")
+    if component_base::programs::is_installed("kubectl")
         && std::env::var_os("KUBECONFIG").is_none()
         && !options.arguments.iter().any(is_chosen)
         && (kubeconfig().exists() || user_kubeconfig::has_server() || user_kubeconfig::default_file().is_none())
@@ -47,7 +47,7 @@ pub(crate) fn kubectl_download() -> String {
 }
 
 pub fn crictl(options: &PassthroughArgs) -> anyhow::Result<()> {
-    let mut command = Command::new("crictl");
+    let mut command = component_base::programs::command("crictl");
     if std::env::var_os("CONTAINER_RUNTIME_ENDPOINT").is_none() {
         command.env("CONTAINER_RUNTIME_ENDPOINT", format!("unix://{}", socket()));
     }
@@ -59,7 +59,7 @@ pub fn crictl(options: &PassthroughArgs) -> anyhow::Result<()> {
 }
 
 pub fn ctr(options: &PassthroughArgs) -> anyhow::Result<()> {
-    let mut command = Command::new("ctr");
+    let mut command = component_base::programs::command("ctr");
     command.args(["--namespace", "k8s.io"]);
     if std::env::var_os("CONTAINERD_ADDRESS").is_none() {
         command.args(["--address", &socket()]);

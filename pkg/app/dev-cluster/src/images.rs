@@ -113,7 +113,7 @@ async fn save(image: &str, archive: &Path) -> anyhow::Result<()> {
     let tagged = apimachinery::image::normalize(image).filter(|_| !image.starts_with('-'));
     let tagged = tagged.with_context(|| format!("{image} is neither a file nor the name of an image"))?;
     let mut reasons = String::new();
-    for engine in ["docker", "podman"].into_iter().filter(|engine| host::requirements::is_installed(engine)) {
+    for engine in ["docker", "podman"].into_iter().filter(|engine| component_base::programs::is_installed(engine)) {
         match program::output(program::command(engine).args(["save", "--output"]).arg(archive).arg(&tagged)).await {
             Ok(_) => return Ok(()),
             Err(error) => reasons += &format!("\n  {error:#}"),

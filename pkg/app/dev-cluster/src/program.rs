@@ -13,10 +13,8 @@ use crate::caller;
 
 /// Also finds the program in the directories for administrators.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
-    let mut path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin".into());
-    path.push(":/usr/local/sbin:/usr/sbin:/sbin");
     let mut command = Command::new(program);
-    command.env("PATH", path).stdin(Stdio::null());
+    command.env("PATH", component_base::programs::search_path()).stdin(Stdio::null());
     command
 }
 

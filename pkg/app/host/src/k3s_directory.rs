@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::bail;
 
 /// One file of every k3s server, and one of every k3s node. `coracle-uninstall` looks for them too.
-const K3S_FILES: [&str; 2] = ["server/cred/admin.kubeconfig", "agent/k3scontroller.kubeconfig"];
+pub const K3S_FILES: [&str; 2] = ["server/cred/admin.kubeconfig", "agent/k3scontroller.kubeconfig"];
 /// Earlier versions accepted the directory of a k3s agent, and their data must still open.
 const OWN_FILES: [&str; 2] = ["server/db/FORMAT", "agent/cluster"];
 

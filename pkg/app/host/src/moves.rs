@@ -15,7 +15,7 @@ use crate::{identity, interfaces};
 /// one. No real network has this one: <https://www.rfc-editor.org/rfc/rfc5737>.
 pub const OFFLINE: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 254));
 /// `coracle-killall` removes the addresses with this label.
-const LABEL: &str = "lo:coracle";
+pub const LABEL: &str = "lo:coracle";
 /// A new lease removes one address before it adds the next.
 const SETTLE: Duration = Duration::from_secs(1);
 

@@ -127,7 +127,7 @@ fn with_cause(remedy: &str, error: cni::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requirements::is_installed;
+    use component_base::programs::is_installed;
 
     #[test]
     fn the_machine_of_the_tests_passes_every_trial() {

@@ -25,10 +25,3 @@ pub fn free_bytes(data_dir: &Path) -> Option<u64> {
     let existing = data_dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("/"));
     rustix::fs::statvfs(existing).ok().map(|stat| stat.f_bavail * stat.f_frsize)
 }
-
-/// Whether a program is installed, in PATH or in the directories for administrators that an ordinary PATH lacks.
-pub fn is_installed(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let more = ["/usr/sbin", "/sbin", "/usr/local/sbin"].map(Into::into);
-    std::env::split_paths(&path).chain(more).any(|dir| dir.join(program).is_file())
-}

@@ -34,7 +34,10 @@ pub fn wait_for_signal() -> BoxFuture<'static, anyhow::Result<()>> {
 /// Notifies systemd of a state (`READY=1`, `STOPPING=1`), if the service has `Type=notify`.
 pub fn notify(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    if let Err(error) = send(socket.as_encoded_bytes(), state) {
+    // Under OpenRC, the socket exists only while `install.sh` waits for the start.
+    if let Err(error) = send(socket.as_encoded_bytes(), state)
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
         tracing::warn!(%error, state, "cannot notify systemd (NOTIFY_SOCKET)");
     }
 }
@@ -66,9 +69,14 @@ pub fn stop_pods_if_machine_stops(node: Option<kubelet::shutdown::ShutdownSettin
     })
 }
 
-/// Whether systemd is shutting down the machine.
+/// Whether systemd or OpenRC is shutting down the machine.
 async fn machine_is_stopping() -> bool {
-    let asked = tokio::process::Command::new("systemctl")
+    if std::env::var_os("RC_SVCNAME").is_some() {
+        // OpenRC has this directory from the start of a shutdown, before its runlevel changes.
+        return std::path::Path::new("/run/openrc/rc.stopping").exists();
+    }
+
+    let asked = tokio::process::Command::from(component_base::programs::command("systemctl"))
         .arg("is-system-running")
         .stdin(Stdio::null())
         .stderr(Stdio::null())

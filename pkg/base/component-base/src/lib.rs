@@ -13,6 +13,7 @@ mod listener;
 pub mod logging;
 pub mod metrics;
 pub mod mountinfo;
+pub mod programs;
 pub mod proxy;
 pub mod rate_limit;
 mod spawn;

@@ -11,13 +11,13 @@ mod nftables;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use families::{HasFamily as _, PerFamily};
+use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 
 pub use inbound::{PortAccess, port_access};
 pub use iptables::is_legacy_in_use;
 
-/// The file in the data directory that records the ranges added to firewalld, one per line, for `coracle-killall`.
+/// The file in the data directory that records the ranges added to firewalld, one per line.
 const NOTE: &str = "firewalld";
 /// The obstacles that the log has named. The lock also keeps two callers from inserting the same rule.
 static LOGGED: Mutex<Vec<FirewallObstacle>> = Mutex::new(Vec::new());
@@ -68,6 +68,17 @@ pub fn accept_pods(cluster: &PerFamily<IpNet>, bridge: &str, data_dir: &Path) ->
     }
     *logged = left;
     firewalld::trust(cluster, &data_dir.join(NOTE)) || !tables.iter().any(|table| table == nftables::FIREWALLD)
+}
+
+/// Removes what [`accept_pods`] has added.
+pub fn forget_pods(data_dir: &Path) {
+    let tables = nftables::foreign_tables();
+    for family in [Family::V4, Family::V6] {
+        for filter in iptables::IptablesFilter::read_all(family, &tables) {
+            filter.delete_own_rules();
+        }
+    }
+    firewalld::distrust(&data_dir.join(NOTE));
 }
 
 /// The part of [`accept_pods`] for the legacy backend of iptables, which is cheap enough to repeat.

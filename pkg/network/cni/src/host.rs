@@ -61,6 +61,14 @@ pub fn configure(options: &NodeNetworkOptions) -> Result<(), Error> {
     note_installed(options, plugins)
 }
 
+/// The part of [`configure`] that stays within this thread's network namespace and the given directories, for a trial.
+pub fn configure_for_trial(options: &NodeNetworkOptions) -> Result<(), Error> {
+    set_up_bridge(options, AddressPool::new(&options.pod_cidrs)?)?;
+    hostports::restore(&options.data_dir, &tables(options)?)?;
+    install_plugins(&options.bin_dir)?;
+    write_conflist(options)
+}
+
 /// Restores the bridge with its addresses, routes and ports, and gives all pods the present MTU. Of the rules, it
 /// writes only those that name the bridge's hardware address.
 pub fn repair_bridge(options: &NodeNetworkOptions) -> Result<(), Error> {

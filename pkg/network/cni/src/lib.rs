@@ -28,7 +28,7 @@ pub mod plugin;
 mod pod_link;
 pub mod pool;
 pub mod probe;
-mod program;
+pub mod program;
 mod result;
 mod ruleset;
 mod sysctl;
@@ -40,7 +40,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 pub use error::Error;
-pub use host::{CONFLIST, NodeNetworkOptions, configure, has_other_plugins, repair_bridge, set_sysctls};
+pub use host::{
+    CONFLIST, NodeNetworkOptions, configure, configure_for_trial, has_other_plugins, repair_bridge, set_sysctls,
+};
 pub use install::{PLUGIN, replace_loopback_link};
 pub use ruleset::watched_rules;
 pub use sysctl::undo_list;

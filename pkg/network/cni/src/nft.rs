@@ -3,11 +3,13 @@
 use std::io::Write as _;
 use std::process::Stdio;
 
-use crate::{Error, program};
+use component_base::programs;
+
+use crate::Error;
 
 /// Applies a script atomically.
 pub fn apply(script: &str) -> Result<(), Error> {
-    let started = program::command("nft")
+    let started = programs::command("nft")
         .args(["-f", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

@@ -46,6 +46,13 @@ impl Netlink {
         request.execute().await.map_err(Error::refused(format!("adding address {address}")))
     }
 
+    /// The IPv4 addresses with this label.
+    pub async fn labelled_addresses(&self, label: &str) -> Result<Vec<Address>, Error> {
+        let label = AddressAttribute::Label(label.to_owned());
+        let all = self.address_messages().await?;
+        Ok(all.iter().filter(|message| message.attributes.contains(&label)).filter_map(describe).collect())
+    }
+
     /// Removes a single address, if the link has it.
     pub async fn delete_address(&self, link: u32, address: IpAddr) -> Result<(), Error> {
         let message = self.handle.address().add(link, address, length(address)).message_mut().clone();

@@ -33,6 +33,7 @@ pub struct Link {
     /// The number by which rules can match several links.
     pub group: u32,
     pub is_wireguard: bool,
+    pub is_bridge: bool,
 }
 
 /// A VXLAN device that neither learns nor floods: it knows only the entries that it is given.
@@ -314,7 +315,10 @@ pub(crate) fn describe(message: &LinkMessage) -> Link {
             LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
             LinkAttribute::Group(group) => link.group = *group,
             LinkAttribute::Link(index) => link.other_end = Some(*index),
-            LinkAttribute::LinkInfo(infos) => link.is_wireguard = infos.contains(&LinkInfo::Kind(InfoKind::Wireguard)),
+            LinkAttribute::LinkInfo(infos) => {
+                link.is_wireguard = infos.contains(&LinkInfo::Kind(InfoKind::Wireguard));
+                link.is_bridge = infos.contains(&LinkInfo::Kind(InfoKind::Bridge));
+            }
             _ => {}
         }
     }

@@ -101,6 +101,20 @@ impl Netlink {
             .map_err(Error::refused(format!("deleting the route to {}", route.range)))
     }
 
+    /// Deletes the routes of every type that have this protocol number.
+    pub async fn delete_routes_of(&self, protocol: u8, family: Family) -> Result<(), Error> {
+        let routes = self.handle.route().get(empty(family)).execute().try_collect::<Vec<_>>().await;
+        for mut route in routes.map_err(Error::refused("listing routes"))? {
+            if protocol_of(&route) == protocol {
+                // The kernel refuses the flags that it reports itself, such as that for a link without a carrier.
+                route.header.flags &= RouteFlags::Onlink;
+                let deleted = self.handle.route().del(route).execute().await;
+                allow(deleted, &[Error::NO_PROCESS, Error::NO_ENTRY]).map_err(Error::refused("deleting a route"))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The index of the link on which `address` is a direct neighbour; `None` if it is behind a gateway or unreachable.
     pub async fn neighbour_link(&self, address: IpAddr) -> Result<Option<u32>, Error> {
         let question = to(address.into());

@@ -35,7 +35,7 @@ pub async fn remove(table: &str) {
 }
 
 async fn run(script: &str) -> Result<(), Error> {
-    let mut command = Command::new("nft");
+    let mut command = Command::from(component_base::programs::command("nft"));
     command.args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().map_err(Error::Start)?;
     // If nft exits early, its own message says more than the broken pipe.

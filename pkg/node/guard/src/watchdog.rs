@@ -53,7 +53,11 @@ impl Watchdog {
     pub async fn start(path: &Path, may_run: bool) -> Result<Self, Error> {
         if path == Path::new(DEFAULT_DEVICE) && !path.exists() {
             // If this fails, the device is still missing.
-            let _ = tokio::process::Command::new("modprobe").arg("softdog").stdin(Stdio::null()).output().await;
+            let _ = tokio::process::Command::from(component_base::programs::command("modprobe"))
+                .arg("softdog")
+                .stdin(Stdio::null())
+                .output()
+                .await;
         }
         let setting = nowayout_file(path)?;
         // Opening a watchdog starts it, so this comes first.

@@ -6,7 +6,8 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
-use std::process::Command;
+
+use component_base::programs;
 
 use cri::v1;
 use kubelet_base::checkpoint::{read, write_changed};
@@ -131,7 +132,7 @@ fn ranges_for_pods() -> Result<Range<u32>, UserNamespaceError> {
     if !users.lines().any(|line| line.starts_with("kubelet:")) {
         return Ok(RANGES);
     }
-    let ask = |arguments: &[&str]| match Command::new("getsubids").args(arguments).output() {
+    let ask = |arguments: &[&str]| match programs::command("getsubids").args(arguments).output() {
         Ok(output) if output.status.success() => Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned())),
         Ok(output) => Err(UserNamespaceError::Getsubids(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),

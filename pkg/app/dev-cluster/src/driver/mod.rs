@@ -10,9 +10,9 @@ use std::process::Stdio;
 
 use anyhow::ensure;
 use clap::ValueEnum as _;
+use component_base::programs::is_installed;
 use config::dev::{DevDriver, NodeAction};
 use dev_description::ClusterDescription;
-use host::requirements::is_installed;
 
 use crate::program;
 use crate::record::{DevCluster, DevNode};

@@ -36,3 +36,14 @@ pub fn trust(cluster: &PerFamily<IpNet>, note: &Path) -> bool {
     }
     true
 }
+
+/// Undoes [`trust`], also while firewalld is stopped.
+pub fn distrust(note: &Path) {
+    for range in std::fs::read_to_string(note).unwrap_or_default().split_whitespace() {
+        let removal = ["--quiet", "--zone=trusted", &format!("--remove-source={range}")];
+        answer("firewall-cmd", &removal);
+        if answer("firewall-cmd", &[&["--permanent"], &removal[..]].concat()).is_none() {
+            answer("firewall-offline-cmd", &removal);
+        }
+    }
+}

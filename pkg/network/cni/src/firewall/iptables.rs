@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use super::hook::{HOOKS, JUMPS_MAX, PacketEnd};
 use crate::program::answer;
 
-/// `coracle-killall` finds our rules by this comment.
+/// It marks our rules.
 const COMMENT: &str = "coracle pods";
 
 /// Whether the legacy backend filters packets of this family. It sends no events.
@@ -41,6 +41,13 @@ impl IptablesFilter {
 
     pub fn parse(program: String, is_legacy: bool, listing: &str) -> Self {
         Self { program, is_legacy, lines: listing.lines().filter_map(shlex::split).collect() }
+    }
+
+    pub fn delete_own_rules(&self) {
+        for rule in self.lines.iter().filter(|line| line.iter().any(|word| word == COMMENT)) {
+            let rule = rule.iter().skip(1).map(String::as_str);
+            answer(&self.program, &Vec::from_iter(["-w", "5", "-D"].into_iter().chain(rule)));
+        }
     }
 
     pub fn closed_chains(&self, pods: IpNet) -> Vec<DroppingChain> {

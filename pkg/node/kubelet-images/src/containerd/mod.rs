@@ -1,6 +1,7 @@
 //! A private containerd. It is configured and started here, or adopted if it is already running, and keeps running when
 //! the kubelet stops. So a restart of the kubelet restarts no containers.
 
+mod formats;
 mod hosts;
 mod log;
 mod netns;
@@ -18,13 +19,13 @@ use std::time::Duration;
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::durable;
+use component_base::programs::{self, find};
 use component_base::proxy::ProxySettings;
 use cri::{RemoteRuntime, RuntimeService as _};
 use kubelet_base::warn_once;
 use rustix::process::{Pid, PidfdFlags, Signal};
 use tokio::io::unix::AsyncFd;
 
-use self::runtimes::find;
 use crate::registries::{RegistriesFile, RegistriesFileError};
 
 /// The startup timeout; most of that time goes into loading images and containers.
@@ -110,7 +111,10 @@ impl ContainerdOptions {
         settings::config_toml(
             self,
             &find("runc").ok_or(Error::MissingRunc)?,
-            &settings::HostFeatures::detect(default_snapshotter),
+            &settings::HostFeatures {
+                version: formats::ContainerdVersion::installed(),
+                ..settings::HostFeatures::detect(default_snapshotter)
+            },
         )
     }
 
@@ -304,6 +308,7 @@ fn start(options: &ContainerdOptions) -> Result<ContainerdProcess, Error> {
         .arg("--config")
         .arg(options.config_file())
         .envs(options.proxies.variables())
+        .env("PATH", programs::search_path())
         .stdin(Stdio::null())
         .stdout(log)
         .stderr(errors)
@@ -363,7 +368,7 @@ impl ContainerdProcess {
     // open as long as its owner.
     #[allow(deprecated)]
     fn open(pid: Pid) -> Option<Self> {
-        let handle = rustix::process::pidfd_open(pid, PidfdFlags::NONBLOCK).ok()?;
+        let handle = rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok()?;
         Some(Self { pid, handle: AsyncFd::new(handle).ok()? })
     }
 

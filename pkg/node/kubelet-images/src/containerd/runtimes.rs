@@ -1,6 +1,8 @@
 //! Finds the container runtimes that are installed besides runc.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+
+use component_base::programs::find;
 
 /// A node has the label `<prefix><name>=true` for each of them.
 pub const LABEL_PREFIX: &str = "runtime.coracle.io/";
@@ -12,9 +14,6 @@ pub const KNOWN: [(&str, &str, &str); 3] = [
     ("nvidia", "nvidia-container-runtime", RUNC_SHIM),
     ("runsc", "containerd-shim-runsc-v1", "io.containerd.runsc.v1"),
 ];
-/// Debian's directories, which a service's PATH may lack, and that of NVIDIA's operator.
-const DIRECTORIES: [&str; 7] =
-    ["/usr/local/bin", "/usr/bin", "/usr/local/sbin", "/usr/sbin", "/sbin", "/bin", "/usr/local/nvidia/toolkit"];
 
 #[derive(Clone, Debug)]
 pub struct RuntimeHandler {
@@ -28,12 +27,4 @@ pub fn installed() -> Vec<RuntimeHandler> {
         .into_iter()
         .filter_map(|(name, program, kind)| Some(RuntimeHandler { name, program: find(program)?, kind }))
         .collect()
-}
-
-/// Finds a program on PATH, or in the usual directories.
-pub(super) fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let directories =
-        std::env::split_paths(&path).chain(DIRECTORIES.iter().map(|directory| Path::new(directory).to_owned()));
-    directories.map(|directory| directory.join(program)).find(|file| file.is_file())
 }

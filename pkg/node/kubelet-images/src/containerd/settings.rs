@@ -5,16 +5,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use apimachinery::text::read_settings;
+use component_base::programs;
 use serde::Deserialize as _;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use toml::{Table, Value};
 
+use super::formats::{self, CRI, CRI_IMAGES, ContainerdVersion, at, merge};
 use super::runtimes::RUNC_SHIM;
 use super::{ContainerdOptions, Error, uses_systemd_cgroups};
 
 /// The properties of the machine that affect the configuration.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct HostFeatures {
     /// Without this capability, processes cannot be protected from the out-of-memory killer, and runc fails when it
     /// tries.
@@ -23,6 +25,9 @@ pub struct HostFeatures {
     /// The snapshotter, unless the settings name one.
     pub snapshotter: &'static str,
     pub apparmor: bool,
+    pub version: ContainerdVersion,
+    /// Docker's containerd has the usual socket for NRI plugins.
+    pub has_docker: bool,
 }
 
 const CAP_SYS_RESOURCE: u32 = 24;
@@ -30,7 +35,8 @@ const CAP_SYS_RESOURCE: u32 = 24;
 impl HostFeatures {
     pub fn detect(snapshotter: &'static str) -> Self {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let capable = has_capability(&status, CAP_SYS_RESOURCE);
+        // The kernel asks for the capability in the first user namespace.
+        let capable = has_capability(&status, CAP_SYS_RESOURCE) && !is_in_user_namespace();
         if !capable && client::should_log("CAP_SYS_RESOURCE") {
             tracing::info!("CAP_SYS_RESOURCE is missing; containers cannot get an oom_score_adj below our own");
         }
@@ -39,8 +45,14 @@ impl HostFeatures {
             systemd_cgroups: uses_systemd_cgroups(),
             snapshotter,
             apparmor: Path::new("/sys/kernel/security/apparmor").is_dir(),
+            version: ContainerdVersion::default(),
+            has_docker: programs::is_installed("dockerd"),
         }
     }
+}
+
+fn is_in_user_namespace() -> bool {
+    fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]))
 }
 
 fn has_capability(status: &str, number: u32) -> bool {
@@ -49,8 +61,7 @@ fn has_capability(status: &str, number: u32) -> bool {
     bits >> number & 1 == 1
 }
 
-const CRI: &str = "io.containerd.grpc.v1.cri";
-const CRI_IMAGES: &str = "io.containerd.cri.v1.images";
+const NRI: &str = "io.containerd.nri.v1.nri";
 /// Loading a snapshotter costs time and memory, so these are off unless they are chosen.
 const RARE_SNAPSHOTTERS: [&str; 4] = ["aufs", "btrfs", "devmapper", "zfs"];
 /// Coracle finds its containerd by these.
@@ -62,14 +73,16 @@ pub fn config_toml(options: &ContainerdOptions, runc: &Path, machine: &HostFeatu
     let mut all = generated(options, runc, machine);
     for (file, drop_in) in drop_ins(options.drop_in_dir.as_deref())? {
         let wrong = |why: String| Err(Error::DropIn { file, why });
-        if drop_in.get("version").is_some_and(|version| version.as_integer() != Some(2)) {
-            return wrong("only version 2 of containerd's format is supported; containerd 2 reads it too".to_owned());
-        }
+        let Some(drop_in) = formats::as_version_2(drop_in) else {
+            return wrong("version must be 2, 3 or 4".to_owned());
+        };
         if let Some(path) = FIXED.iter().find(|path| at(&drop_in, path).is_some()) {
             return wrong(format!("{} cannot be set", path.join(".")));
         }
         merge(&mut all, drop_in);
     }
+    formats::adapt(&mut all, machine.version);
+
     let chosen = |key| at(&all, &["plugins", CRI, "containerd", key]).and_then(Value::as_str).unwrap_or_default();
     let runtime = chosen("default_runtime_name");
     let snapshotter = chosen("snapshotter");
@@ -150,7 +163,11 @@ fn generated(options: &ContainerdOptions, runc: &Path, machine: &HostFeatures) -
         "plugins": {"io.containerd.internal.v1.opt": {"path": text(&options.root.join("opt"))}, CRI: cri, CRI_IMAGES: images},
     });
     // TOML has all of these values.
-    Table::deserialize(all).unwrap_or_default()
+    let mut all = Table::deserialize(all).unwrap_or_default();
+    if machine.has_docker && machine.version >= ContainerdVersion(2, 0) {
+        formats::put(&mut all, &["plugins", NRI, "socket_path"], text(&options.state.join("nri.sock")).into());
+    }
+    all
 }
 
 /// The `*.toml` files of a directory, by name.
@@ -175,20 +192,6 @@ fn drop_ins(directory: Option<&Path>) -> Result<Vec<(PathBuf, Table)>, Error> {
     files.into_iter().map(table).collect()
 }
 
-fn at<'a>(table: &'a Table, path: &[&str]) -> Option<&'a Value> {
-    let (first, rest) = path.split_first()?;
-    rest.iter().try_fold(table.get(*first)?, |value, key| value.get(key))
-}
-
-fn merge(table: &mut Table, changes: Table) {
-    for (key, change) in changes {
-        match (table.get_mut(&key), change) {
-            (Some(Value::Table(inner)), Value::Table(changes)) => merge(inner, changes),
-            (_, value) => drop(table.insert(key, value)),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -202,8 +205,7 @@ mod tests {
 
     #[test]
     fn the_machine_shows_in_the_configuration() {
-        let machine =
-            HostFeatures { may_lower_oom_score: false, systemd_cgroups: true, snapshotter: "native", apparmor: false };
+        let machine = HostFeatures { systemd_cgroups: true, snapshotter: "native", ..HostFeatures::default() };
         let text = config_toml(&ContainerdOptions::below(Path::new("/data")), Path::new("/usr/sbin/runc"), &machine)
             .expect("good");
         for line in [
@@ -221,12 +223,7 @@ mod tests {
     #[test]
     fn drop_ins_add_to_sections_and_wrong_ones_are_named() {
         let directory = tempfile::tempdir().expect("a directory");
-        let machine = HostFeatures {
-            may_lower_oom_score: true,
-            systemd_cgroups: false,
-            snapshotter: "overlayfs",
-            apparmor: false,
-        };
+        let machine = HostFeatures { snapshotter: "overlayfs", ..HostFeatures::default() };
         let drop_in_dir = Some(directory.path().to_owned());
         let default_runtime = Some("kata".to_owned());
         let options =
@@ -244,7 +241,8 @@ mod tests {
         assert_eq!(runtimes.keys().collect::<Vec<_>>(), ["runc", "kata"]);
         for (text, cause) in [
             ("", "--default-runtime kata"),
-            ("version = 3", "only version 2"),
+            ("version = 5", "2, 3 or 4"),
+            ("version = 4\nplugins.'io.containerd.server.v1.grpc'.address = '/x'", "grpc.address cannot"),
             ("root = '/x'", "root cannot"),
             ("\nkey = hunter2", "line 2"),
         ] {
