@@ -26,7 +26,7 @@ use crate::system_calls::Outcome;
 
 /// The time that a thread's turn takes.
 const TURN: Duration = Duration::from_micros(5);
-/// So many turns without a moment in which all threads wait mean that one spins.
+/// So many turns without a moment in which all threads of a machine wait mean that one spins.
 const BUSY_TURNS_MAX: u32 = 10_000;
 /// A running thread that sleeps for this long, in real time, waits for something that is not simulated.
 const SLEEP_MILLIS_MAX: i32 = 20_000;
@@ -49,7 +49,8 @@ pub struct Kernel {
     pub(crate) random: StdRng,
     /// The time since the start.
     pub(crate) now: Duration,
-    busy_turns: u32,
+    /// By machine.
+    busy_turns: BTreeMap<u8, u32>,
 }
 
 impl Kernel {
@@ -79,7 +80,7 @@ impl Kernel {
             journal: Journal::new(trace),
             random: StdRng::seed_from_u64(seed),
             now: Duration::ZERO,
-            busy_turns: 0,
+            busy_turns: BTreeMap::new(),
         };
 
         let call = kernel.listener.receive()?;
@@ -98,14 +99,19 @@ impl Kernel {
         self.carry_packets()?;
         match self.threads.choose(&self.machines, self.now, &mut self.random)? {
             Choice::Idle(next) => {
+                // A thread that is held up does not wait by its own choice.
+                let is_held_up =
+                    |machine| self.threads.0.values().any(|it| it.machine.0 == machine && it.held_until > self.now);
+                self.busy_turns.retain(|machine, _| is_held_up(*machine));
                 self.now = self.network.next_due().min(next.unwrap_or(Duration::MAX));
-                self.busy_turns = 0;
-            }
-            Choice::Run(thread, _) if self.busy_turns > BUSY_TURNS_MAX => {
-                return Err(KernelError::Spin(thread.machine.0));
             }
             Choice::Run(thread, resumption) => {
-                self.busy_turns += 1;
+                let turns = self.busy_turns.entry(thread.machine.0).or_default();
+                *turns += 1;
+                if *turns > BUSY_TURNS_MAX {
+                    return Err(KernelError::Spin(thread.machine.0));
+                }
+
                 self.now += TURN;
                 self.machines[usize::from(thread.machine.0)].show_time(self.now)?;
                 self.run_thread(thread, resumption)?;

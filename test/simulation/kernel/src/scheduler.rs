@@ -106,6 +106,14 @@ impl WaitingThreads {
             }
         }
 
+        // The first machine records what the others print, so its clock must not blur their order.
+        let is_recorder = |(id, _): &&(i32, Resumption)| self.0[id].machine == MachineId(0);
+        if let Some(&(id, resumption)) = runnable.iter().find(is_recorder)
+            && let Some(thread) = self.0.remove(&id)
+        {
+            return Ok(Choice::Run(thread, resumption));
+        }
+
         while !runnable.is_empty() {
             let (id, resumption) = runnable.swap_remove(random.random_range(0..runnable.len()));
             let Some(mut thread) = self.0.remove(&id) else { continue };
