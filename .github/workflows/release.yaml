@@ -35,7 +35,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           rustup component add llvm-tools
-          hack/dist
+          hack/dist --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases"
       - uses: actions/upload-artifact@v4
         with:
           name: release-${{ matrix.runner }}

@@ -108,6 +108,7 @@ fn run() -> anyhow::Result<()> {
         Command::SecretsEncrypt(arguments) => on_runtime("warn", keys::secrets(arguments.command)),
         Command::Scheduler(options) => on_runtime(&options.log_level.clone(), loops::scheduler(options)),
         Command::ControllerManager(options) => on_runtime(&options.run.log_level.clone(), loops::controllers(options)),
+        Command::Installer(command) => cli::installation::run(command),
         Command::Guard { directory } => permits::guard(directory),
         Command::Kubectl(arguments) => installed_programs::kubectl(&arguments),
         Command::Crictl(arguments) => installed_programs::crictl(&arguments),

@@ -9,7 +9,6 @@ mod cluster_settings;
 mod encryption;
 mod envtest;
 mod import;
-mod installer;
 mod issuers;
 mod k3s_directory;
 mod keys;

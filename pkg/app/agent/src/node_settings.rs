@@ -46,14 +46,14 @@ fn existing_runtime(options: &NodeOptions, endpoint: &str) -> anyhow::Result<Run
 }
 
 /// The containerd that the kubelet starts for itself. It gets its proxies when the cluster's network is known.
-fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result<ContainerdOptions> {
+pub fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result<ContainerdOptions> {
     let flags = &options.containerd;
     let mut private = ContainerdOptions {
         state: options.run_dir.join("containerd"),
         registries: flags.registries()?,
         drop_in_dir: Some(flags.drop_in_dir()?),
         runtimes: kubelet::containerd::runtimes::installed(),
-        default_runtime: flags.default_runtime.clone(),
+        default_runtime: default_runtime(flags),
         snapshotter: flags.snapshotter.clone(),
         pause_image: flags.pause_image.clone(),
         selinux: flags.selinux,
@@ -66,4 +66,15 @@ fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result<Con
 
     private.check()?;
     Ok(private)
+}
+
+/// The installation may have chosen crun, and the removal of another package may have taken it along.
+fn default_runtime(flags: &config::images::ContainerdOptions) -> Option<String> {
+    let is_only_preferred =
+        flags.default_runtime.as_deref() == Some("crun") && !flags.given().contains(&"--default-runtime");
+    if is_only_preferred && !component_base::programs::is_installed("crun") {
+        tracing::warn!("CORACLE_DEFAULT_RUNTIME names crun, which is not installed; using runc");
+        return None;
+    }
+    flags.default_runtime.clone()
 }

@@ -14,16 +14,29 @@ use host::requirements::free_bytes;
 use kubelet_images::containerd::{self, snapshotter};
 
 use crate::installed_programs::kubectl_download;
+use crate::local_service::LocalService;
 use crate::next_start;
 
 /// Prints a line for each check. Fails if anything needed is missing.
 pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
-    let machine = vec![overlay(options), root(), space(&options.data_dir), settings(options)];
-    let findings: Vec<HostCheckResult> =
-        [programs(), kernel(), cgroups::check(cgroups::ROOT.as_ref()), machine, network(options), firewalls()]
-            .into_iter()
-            .flatten()
-            .collect();
+    let services = services(options);
+    let machine = vec![overlay(options), root(), space(&options.data_dir), settings(&services)];
+    let mut findings: Vec<HostCheckResult> = [
+        programs(),
+        versions(),
+        kernel(),
+        cgroups::check(cgroups::ROOT.as_ref()),
+        machine,
+        network(options),
+        firewalls(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
+    if !findings.iter().any(is_missing) {
+        findings.extend(services.iter().flatten().next().and_then(sandbox));
+    }
+
     for finding in &findings {
         match (&finding.remedy, finding.needed) {
             (None, _) => println!("ok       {}", finding.what),
@@ -31,26 +44,50 @@ pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
             (Some(remedy), false) => println!("optional {}: {remedy}", finding.what),
         }
     }
-    if findings.iter().any(|finding| finding.needed && finding.remedy.is_some()) {
+    if findings.iter().any(is_missing) {
         bail!("a node cannot run here yet: see the lines marked \"missing\"");
     }
     Ok(())
 }
 
-/// Checks the machine's service, or the given file in that service's role.
-fn settings(options: &CheckOptions) -> HostCheckResult {
-    let services = unit::invocations(&files::local, ServiceInvocation::running);
-    // A unit that Coracle cannot read may still work.
-    let needed = services.is_ok();
-    let checked = services.and_then(|services| {
-        let Some(file) = &options.config else { return services.iter().try_for_each(next_start::check) };
-        let role = services[0].arguments[0].clone();
-        let data_dir = format!("--data-dir={}", options.data_dir.display());
-        next_start::check(&ServiceInvocation::here(vec![role, format!("--config={}", file.display()), data_dir])?)
-    });
+fn is_missing(finding: &HostCheckResult) -> bool {
+    finding.needed && finding.remedy.is_some()
+}
 
-    let remedy = checked.err().map(|problem| format!("{problem:#}"));
-    HostCheckResult { what: "valid settings".to_owned(), remedy, needed }
+/// The machine's service, or the given file in that service's role.
+fn services(options: &CheckOptions) -> anyhow::Result<Vec<ServiceInvocation>> {
+    let services = unit::invocations(&files::local, ServiceInvocation::running)?;
+    let Some(file) = &options.config else { return Ok(services) };
+    let role = services[0].arguments[0].clone();
+    let data_dir = format!("--data-dir={}", options.data_dir.display());
+    Ok(vec![ServiceInvocation::here(vec![role, format!("--config={}", file.display()), data_dir])?])
+}
+
+fn settings(services: &anyhow::Result<Vec<ServiceInvocation>>) -> HostCheckResult {
+    let remedy = match services {
+        Ok(services) => services.iter().try_for_each(next_start::check).err().map(|problem| format!("{problem:#}")),
+        Err(problem) => Some(format!("{problem:#}")),
+    };
+    // A unit that Coracle cannot read may still work.
+    HostCheckResult { what: "valid settings".to_owned(), remedy, needed: services.is_ok() }
+}
+
+/// `None` without a private containerd.
+fn sandbox(service: &ServiceInvocation) -> Option<HostCheckResult> {
+    let settings = LocalService::of(service.clone()).ok()?;
+    if settings.setting("disable-agent") == "true" || !settings.setting("container-runtime-endpoint").is_empty() {
+        return None;
+    }
+
+    let outcome = service.check_with("/proc/self/exe".as_ref(), &["installer", "try-sandbox"]);
+    let remedy = outcome.err().map(|problem| format!("{problem:#}"));
+    Some(HostCheckResult { what: "a pod starts and answers".to_owned(), remedy, needed: true })
+}
+
+fn versions() -> Vec<HostCheckResult> {
+    let problems = [("kernel", host::versions::old_kernel()), ("nft", host::versions::old_nft())];
+    let finding = |(name, remedy)| HostCheckResult { what: format!("version of {name}"), remedy, needed: true };
+    problems.into_iter().filter(|(name, _)| *name == "kernel" || is_installed(name)).map(finding).collect()
 }
 
 /// The programs that nodes and users start.
@@ -61,9 +98,9 @@ fn programs() -> Vec<HostCheckResult> {
         needed,
     };
     vec![
-        find("containerd", "apt-get install containerd", true),
-        find("runc", "apt-get install runc", true),
-        find("nft", "apt-get install nftables", true),
+        find("containerd", "the package containerd, or the full archive", true),
+        find("runc", "the package runc, or the full archive", true),
+        find("nft", "the package nftables, or the full archive", true),
         find("kubectl", &kubectl_download(), false),
     ]
 }
@@ -147,7 +184,7 @@ const FIREWALLS: &[(&str, &str)] = &[("firewall-cmd", "--state"), ("ufw", "statu
 
 fn firewalls() -> Vec<HostCheckResult> {
     let is_on = |program: &str, status: &str| {
-        let output = std::process::Command::new(program).arg(status).output();
+        let output = component_base::programs::command(program).arg(status).output();
         let says_off = |text: &[u8]| String::from_utf8_lossy(text).contains("inactive");
         output.is_ok_and(|output| output.status.success() && !says_off(&output.stdout))
     };

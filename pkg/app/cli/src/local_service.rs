@@ -8,9 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use component_base::programs;
 use config::effective::EffectiveSettings;
 use config::invocation::ServiceInvocation;
-use config::{files, unit};
+use config::{files, openrc, unit};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// For a start or a stop.
@@ -63,7 +64,11 @@ impl LocalService {
     }
 
     fn is_unit(&self) -> bool {
-        self.invocation.source.ends_with(".service")
+        self.invocation.source.ends_with(".service") || self.openrc_name().is_some()
+    }
+
+    fn openrc_name(&self) -> Option<&str> {
+        self.invocation.source.strip_prefix(openrc::DIRECTORY)?.strip_prefix('/')
     }
 
     /// Whether all its flags are known.
@@ -90,7 +95,7 @@ impl LocalService {
 
     pub async fn stop(&self) -> anyhow::Result<()> {
         if self.is_unit() {
-            return self.systemctl("stop");
+            return self.ask_service_manager("stop");
         }
         let (Some(process), true) = (self.process(), self.process_runs()) else { return Ok(()) };
 
@@ -116,7 +121,7 @@ impl LocalService {
         let mut child = None;
         if self.is_unit() {
             println!("Starting {unit}.");
-            self.systemctl("restart")?;
+            self.ask_service_manager("restart")?;
         } else if self.process_runs() {
             println!("Waiting for the {role}.");
         } else if was_blank || self.process().is_some() {
@@ -133,10 +138,16 @@ impl LocalService {
         .await?
     }
 
-    fn systemctl(&self, verb: &str) -> anyhow::Result<()> {
+    fn ask_service_manager(&self, verb: &str) -> anyhow::Result<()> {
         let unit = self.invocation.source.as_str();
-        let status = Command::new("systemctl").args([verb, unit]).stdin(Stdio::null()).status().context("systemctl")?;
-        ensure!(status.success(), "`systemctl {verb} {unit}` has failed; see `journalctl -u {unit}`");
+        let (line, log) = match self.openrc_name() {
+            Some(name) => (["rc-service", name, verb], format!("/var/log/{name}.log")),
+            None => (["systemctl", verb, unit], format!("`journalctl -u {unit}`")),
+        };
+
+        let status =
+            programs::command(line[0]).args(&line[1..]).stdin(Stdio::null()).status().context(line[0].to_owned())?;
+        ensure!(status.success(), "`{}` has failed; see {log}", line.join(" "));
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{anyhow, bail};
 use clap::Parser as _;
 use clap::error::ErrorKind;
 use config::invocation::ServiceInvocation;
@@ -12,19 +12,7 @@ use futures::future::LocalBoxFuture;
 
 /// Checks in another process, which has the variables and the directory of the service.
 pub fn check(invocation: &ServiceInvocation) -> anyhow::Result<()> {
-    let mut child = std::process::Command::new("/proc/self/exe");
-    child.arg("check-start").arg("--").args(&invocation.arguments).current_dir(&invocation.directory);
-    child.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).envs(&invocation.environment);
-    let output = child.output().with_context(|| format!("cannot run in {}", invocation.directory.display()))?;
-    if output.status.success() {
-        return Ok(());
-    }
-
-    let said = String::from_utf8_lossy(&output.stderr);
-    let Some((_, problem)) = said.trim_end().split_once("error: ") else {
-        bail!("the check ended with {}", output.status);
-    };
-    bail!("{}", problem.lines().map(str::trim).collect::<Vec<_>>().join("; "))
+    invocation.check_with("/proc/self/exe".as_ref(), &["check-start"])
 }
 
 /// Whether the check has failed only because this user may not read a file that root can.
@@ -76,7 +64,7 @@ fn check_service() -> anyhow::Result<()> {
     }
 }
 
-fn parse(command: &[OsString]) -> anyhow::Result<Command> {
+pub(crate) fn parse(command: &[OsString]) -> anyhow::Result<Command> {
     let with = |more: &[OsString]| {
         let expanded = config_file::expand([&["coracle".into()], command, more].concat())?;
         anyhow::Ok(Cli::try_parse_from(expanded.arguments))

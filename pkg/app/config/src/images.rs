@@ -83,7 +83,7 @@ pub struct ContainerdOptions {
     #[arg(long, value_name = "DIR", add = MACHINE)]
     containerd_config_dir: Option<PathBuf>,
     /// Runtime for pods without a RuntimeClass: crun, nvidia, runsc, or one from those files [default: runc]
-    #[arg(long, value_name = "NAME", add = MACHINE)]
+    #[arg(long, value_name = "NAME", env = "CORACLE_DEFAULT_RUNTIME", add = MACHINE)]
     pub default_runtime: Option<String>,
     /// containerd's snapshotter [default: overlayfs, or native where that does not work]
     #[arg(long, value_name = "NAME", add = MACHINE)]
@@ -110,11 +110,13 @@ impl ContainerdOptions {
 
     /// The flags of this group that are given.
     pub fn given(&self) -> Vec<&'static str> {
+        // The installation sets this variable, and the user may name another containerd afterwards.
+        let preferred = std::env::var("CORACLE_DEFAULT_RUNTIME").ok();
         let all = [
             ("--private-registry", self.private_registry.is_some()),
             ("--disable-default-registry-endpoint", self.disable_default_registry_endpoint),
             ("--containerd-config-dir", self.containerd_config_dir.is_some()),
-            ("--default-runtime", self.default_runtime.is_some()),
+            ("--default-runtime", self.default_runtime.is_some() && self.default_runtime != preferred),
             ("--snapshotter", self.snapshotter.is_some()),
             ("--pause-image", self.pause_image.is_some()),
             ("--selinux", self.selinux),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceInvocation {
@@ -34,6 +34,23 @@ impl ServiceInvocation {
             environment: std::env::vars_os().filter_map(text).collect(),
             directory: std::env::current_dir().context("the working directory")?,
         })
+    }
+
+    /// Runs a command of `program` that checks the arguments, with the variables and the directory of the service.
+    pub fn check_with(&self, program: &Path, command: &[&str]) -> anyhow::Result<()> {
+        let mut child = std::process::Command::new(program);
+        child.args(command).arg("--").args(&self.arguments).current_dir(&self.directory);
+        child.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).envs(&self.environment);
+        let output = child.output().with_context(|| format!("cannot run in {}", self.directory.display()))?;
+        if output.status.success() {
+            return Ok(());
+        }
+
+        let said = String::from_utf8_lossy(&output.stderr);
+        let Some((_, problem)) = said.trim_end().split_once("error: ") else {
+            bail!("the check ended with {}", output.status);
+        };
+        bail!("{}", problem.lines().map(str::trim).collect::<Vec<_>>().join("; "))
     }
 
     /// The servers and agents that run in our mount namespace; containers may run clusters, too.

@@ -40,6 +40,7 @@ pub mod manual;
 pub mod network;
 mod node;
 pub mod offsite;
+pub mod openrc;
 mod output_format;
 mod parsers;
 pub mod portable;
@@ -171,6 +172,9 @@ pub enum Command {
         #[arg(last = true)]
         command: Vec<std::ffi::OsString>,
     },
+    /// Do the work of install.sh, coracle-killall and coracle-uninstall
+    #[command(hide = true, subcommand)]
+    Installer(machine::InstallerCommand),
     /// Stop the pods of this node whose permits end; the node starts it
     #[command(hide = true)]
     Guard {

@@ -44,11 +44,44 @@ pub enum MachineCommand {
         /// Directory for all state
         directory: PathBuf,
     },
-    /// Unmount everything in directories of a stopped node; `coracle-killall` runs it
+    /// Unmount everything in directories of a stopped node; the `coracle-killall` of version 0.4.0 runs it
     #[command(hide = true)]
     Unmount {
         /// Directories in which all mounts are the node's own
         directories: Vec<PathBuf>,
+    },
+}
+
+/// The scripts pass their own arguments after `--`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum InstallerCommand {
+    /// install.sh
+    Install {
+        /// Directory of the unpacked archive
+        archive: PathBuf,
+        /// The script's arguments
+        #[arg(last = true)]
+        arguments: Vec<String>,
+    },
+    /// coracle-killall
+    Killall {
+        /// The script's arguments
+        #[arg(last = true)]
+        arguments: Vec<String>,
+    },
+    /// coracle-uninstall
+    Uninstall {
+        /// Directory of the script
+        bin_dir: PathBuf,
+        /// The script's arguments
+        #[arg(last = true)]
+        arguments: Vec<String>,
+    },
+    /// Start a sandbox with a containerd of its own, and connect to it
+    TrySandbox {
+        /// server or agent with flags
+        #[arg(last = true)]
+        command: Vec<std::ffi::OsString>,
     },
 }
 

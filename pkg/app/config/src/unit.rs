@@ -56,7 +56,10 @@ fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(UnitOrigin, ServiceInvocation
     let host = files.get(Path::new(HOST_NAME)).map_or("", |host| host.trim());
     let mut found = Vec::new();
     for name in NAMES {
-        let Some((path, main)) = within(name, "").iter().find_map(|path| files.get_key_value(path)) else { continue };
+        let Some((path, main)) = within(name, "").iter().find_map(|path| files.get_key_value(path)) else {
+            found.extend(crate::openrc::invocation(read, name)?.map(|invocation| (UnitOrigin::Chosen, invocation)));
+            continue;
+        };
         let mut drop_ins = BTreeMap::new();
         for directory in within(name, ".d").iter().rev() {
             let is_drop_in =

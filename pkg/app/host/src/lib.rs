@@ -18,3 +18,4 @@ pub mod overcommit;
 pub mod requirements;
 pub mod restart;
 pub mod service;
+pub mod versions;

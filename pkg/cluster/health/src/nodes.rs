@@ -77,10 +77,14 @@ pub async fn check(client: &Client, servers_agree: bool) -> kube::Result<NodeFin
     Ok(NodeFindings { count, problems, checks_off: checks_off(&nodes) })
 }
 
-/// The firewall may be anywhere on the way, so no one command opens it.
+/// `port` is as in "UDP 8472". The firewall may be anywhere on the way, so the commands may not be enough.
 pub fn open_port_remedy(port: &str, machine: &str) -> String {
+    let (protocol, number) = port.split_once(' ').unwrap_or(("TCP", port));
+    let protocol = protocol.to_lowercase();
     format!(
         "Open {port} between these machines in both directions, also in a cloud's firewall. \
+         With ufw: `ufw allow proto {protocol} from NETWORK to any port {number}`. With firewalld: `firewall-cmd --permanent \
+         --add-rich-rule='rule family=ipv4 source address=NETWORK port port={number} protocol={protocol} accept' && firewall-cmd --reload`. \
          If it is open, look for a wrong route or ARP entry at either end. \
          `nft list ruleset && ip route && ip neigh` on {machine} shows all three."
     )

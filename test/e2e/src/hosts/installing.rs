@@ -230,6 +230,10 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     };
     let install = |arguments: &[&str]| installer().args(arguments).output();
     let refuses = |arguments: &[&str], part: &str| is_refused(installer().args(arguments), part);
+    host.stand_in("nft", "#!/bin/sh\necho 'nftables v0.9.8 (E.D.S.)'\n")?;
+    refuses(&[], "nothing is changed: nft 0.9.8 is too old")?;
+    ensure!(host.run("find /etc/systemd/system /usr/local/bin -type f")?.is_empty(), "the refusal has left files");
+    host.remove_stand_in("nft")?;
     for round in ["install", "upgrade"] {
         let _ = fs::remove_file(&asked);
         let output = install(&["server", "--node-label=a=b"])?;
@@ -250,6 +254,9 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     ensure!(host.coracle("settings --get data-dir")? == "/run/moved", "the refused upgrade changed the service");
     refuses(&["agent"], "installed as server")?;
     refuses(&["worker"], "give server or agent")?;
+    host.run("mount -o remount,ro /etc/systemd/system")?;
+    refuses(&[], "/etc/systemd/system/ is read-only")?;
+    host.run("mount -o remount,rw /etc/systemd/system")?;
     goes_back(host, installer())?;
     fs::write(crate::host::work_dir().join("newer"), "#!/bin/sh\necho coracle 99.0.0\n")?;
     host.run(&format!("cp {} /usr/local/bin/coracle", crate::host::work_dir().join("newer").display()))?;

@@ -1,14 +1,11 @@
 //! Restarts of the service and reboots of the host.
 
-use std::fs;
-
 use anyhow::ensure;
 
 use super::Host;
 use super::scenarios::replace_web_pods;
 use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts, start, step};
-use crate::host::repository;
 use crate::kubectl::{Kubectl, eventually};
 
 /// Returns the running containers with their start times, so that a replaced container is noticed.
@@ -134,12 +131,7 @@ pub(super) fn an_agent_starts_alone(hosts: &mut [Host]) -> anyhow::Result<()> {
 
 /// Removes everything that a reboot clears: mounts, interfaces, rules and `/run`.
 fn reboot(host: &Host) -> anyhow::Result<()> {
-    host.run(&script("coracle-killall")).map(drop)
-}
-
-fn script(name: &str) -> String {
-    let directory = fs::canonicalize(repository().join("hack/service")).unwrap_or_default();
-    directory.join(name).display().to_string()
+    host.coracle("installer killall").map(drop)
 }
 
 const LAST_AND_FIRST: &str = "

@@ -46,7 +46,7 @@ fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-fn all(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
+pub fn all(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
     let mut items = volumes(data_dir)?;
     let server = data_dir.join("server");
     if membership::ServerDirectory::of(data_dir).has_joined() {

@@ -2,7 +2,7 @@
 
 pub(crate) mod drain;
 mod export;
-mod local_data;
+pub(crate) mod local_data;
 mod rejoin;
 pub(crate) mod removal;
 mod sole_data;

@@ -1,0 +1,113 @@
+//! The arguments and questions of `install.sh`, `coracle-killall` and `coracle-uninstall`. The crate [`installer`] does the work.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use clap::error::ErrorKind;
+use config::machine::InstallerCommand;
+use installer::killall::KillScope;
+use installer::uninstall::DataFate;
+use installer::{NodeDirectories, require_root};
+
+use crate::local_service::LocalService;
+use crate::machine::local_data;
+use crate::output::printable;
+use crate::question;
+
+const QUESTION: &str =
+    "Move its volumes to other nodes and leave the cluster, keep the data here, or delete it for good?";
+
+pub fn run(command: InstallerCommand) -> anyhow::Result<()> {
+    match command {
+        InstallerCommand::Install { archive, arguments } => installer::install::run(&archive, &arguments),
+        InstallerCommand::Killall { arguments } => {
+            require_root("coracle-killall")?;
+            let scope = match arguments.first().map(String::as_str) {
+                Some("--pods") => KillScope::Pods,
+                Some("--network") => KillScope::Network,
+                _ => KillScope::Everything,
+            };
+            installer::killall::run(&NodeDirectories::find()?, scope)
+        }
+        InstallerCommand::Uninstall { bin_dir, arguments } => uninstall(&bin_dir, &arguments),
+        InstallerCommand::TrySandbox { command } => crate::sandbox_trial::run(&command),
+    }
+}
+
+/// Returns the fate of the data if a flag names one, and whether this is a dry run.
+fn parse_uninstall(arguments: &[String]) -> Result<(Option<DataFate>, bool), clap::Error> {
+    let (mut fate, mut is_dry) = (None, false);
+    for argument in arguments {
+        match argument.as_str() {
+            "--purge" | "--yes" | "-y" => fate = fate.or(Some(DataFate::Delete)),
+            "--keep-data" => fate = Some(DataFate::Keep),
+            "--dry-run" => is_dry = true,
+            // Earlier versions ignore all arguments, but a typing error must not delete what the user wants to keep.
+            other if ["-k", "--k", "keep", "--dr"].iter().any(|start| other.starts_with(start)) => {
+                let problem = format!("unknown argument {other}: give --keep-data, --dry-run or --purge\n");
+                return Err(clap::Error::raw(ErrorKind::UnknownArgument, problem));
+            }
+            _ => {}
+        }
+    }
+    Ok((fate, is_dry))
+}
+
+fn uninstall(bin_dir: &Path, arguments: &[String]) -> anyhow::Result<()> {
+    let (mut fate, is_dry) = parse_uninstall(arguments).unwrap_or_else(|error| error.exit());
+    require_root("coracle-uninstall")?;
+    let directories = NodeDirectories::find()?;
+    installer::uninstall::check_data_dir(&directories.data)?;
+
+    let mut has_data = name_data(&directories.data);
+    if is_dry {
+        return Ok(());
+    }
+    while fate.is_none() && has_data && question::is_at_terminal() {
+        match question::choose(QUESTION, &["move", "keep", "delete"]).context("nothing is removed")? {
+            "keep" => fate = Some(DataFate::Keep),
+            "delete" => fate = Some(DataFate::Delete),
+            _ => {
+                move_volumes()?;
+                has_data = name_data(&directories.data);
+            }
+        }
+    }
+    installer::uninstall::run(&directories, fate.unwrap_or(DataFate::Delete), bin_dir)
+}
+
+/// Returns whether there is any. What cannot be listed counts as data.
+fn name_data(data_dir: &Path) -> bool {
+    let items = local_data::all(data_dir).unwrap_or_else(|_| vec![("everything in".to_owned(), data_dir.to_owned())]);
+    if !items.is_empty() {
+        eprintln!("This machine holds:");
+    }
+    for (what, path) in &items {
+        eprintln!("  {}", printable(&format!("{what}: {}", path.display())));
+    }
+    !items.is_empty()
+}
+
+fn move_volumes() -> anyhow::Result<()> {
+    let node = LocalService::only(None)?.setting("node-name");
+    ensure!(!node.is_empty(), "cannot tell the name of this node, so nothing is removed");
+
+    if !Command::new("/proc/self/exe").args(["machine", "remove", "--yes", &node]).status()?.success() {
+        eprintln!("You can also run `coracle machine remove {node}` on a server, and then answer here.");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_spelling_of_keep_deletes_the_data() {
+        let parse = |line: &str| parse_uninstall(&Vec::from_iter(line.split(' ').map(str::to_owned))).ok();
+        assert_eq!(parse("--keep-data --yes"), Some((Some(DataFate::Keep), false)));
+        assert_eq!(parse("-y --dry-run other"), Some((Some(DataFate::Delete), true)));
+        assert_eq!(["--keep", "keep-data", "-k", "--dryrun"].map(parse), [None; 4]);
+    }
+}

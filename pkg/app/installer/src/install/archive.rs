@@ -1,0 +1,102 @@
+//! An unpacked release archive, of this version or an earlier one.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use sha2::{Digest as _, Sha256};
+
+/// Its numbers decide the order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version(Vec<u64>, String);
+
+impl Version {
+    pub fn new(text: &str) -> Self {
+        let numbers = text.split(|sign: char| !sign.is_ascii_digit()).filter_map(|number| number.parse().ok());
+        Self(numbers.collect(), text.to_owned())
+    }
+
+    pub fn of(program: &Path) -> anyhow::Result<Self> {
+        let output = Command::new(program).arg("--version").output()?;
+        ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default()
+        );
+        Ok(Self::new(String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).context("it has no version")?))
+    }
+}
+
+impl std::fmt::Display for Version {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.1)
+    }
+}
+
+pub struct Archive {
+    pub directory: PathBuf,
+    pub version: Version,
+}
+
+impl Archive {
+    pub fn open(directory: &Path) -> anyhow::Result<Self> {
+        let directory = std::path::absolute(directory)?;
+        let program = directory.join("coracle");
+        ensure!(
+            program.is_file(),
+            "{} is missing: run install.sh from the unpacked release archive",
+            program.display()
+        );
+        if directory.join("SHA256SUMS").exists() {
+            verify(&directory).with_context(|| {
+                format!(
+                    "the files in {} do not match the release (SHA256SUMS), so unpack the archive again",
+                    directory.display()
+                )
+            })?;
+        }
+
+        let version = Version::of(&program).with_context(|| format!("{} does not run here", program.display()))?;
+        Ok(Self { directory, version })
+    }
+
+    pub fn program(&self) -> PathBuf {
+        self.directory.join("coracle")
+    }
+
+    pub fn read(&self, name: impl AsRef<Path>) -> anyhow::Result<Vec<u8>> {
+        let file = self.directory.join(name);
+        fs::read(&file).with_context(|| file.display().to_string())
+    }
+
+    /// Earlier versions lack some commands.
+    pub fn has_command(&self, name: &str) -> bool {
+        Command::new(self.program()).args([name, "--help"]).output().is_ok_and(|output| output.status.success())
+    }
+}
+
+fn verify(directory: &Path) -> anyhow::Result<()> {
+    let sums = fs::read_to_string(directory.join("SHA256SUMS"))?;
+    ensure!(!sums.is_empty(), "it is empty");
+
+    for line in sums.lines() {
+        let (expected, name) = line.split_once("  ").context("a line has no checksum")?;
+        let mut hash = Sha256::new();
+        fs::File::open(directory.join(name))
+            .and_then(|mut file| std::io::copy(&mut file, &mut hash))
+            .context(name.to_owned())?;
+        ensure!(format!("{:x}", hash.finalize()) == expected, "{name} differs");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_ordered_by_their_numbers() {
+        assert!(["0.3.1", "0.4.0", "0.10.0", "1.0.0"].map(Version::new).is_sorted());
+    }
+}

@@ -1,0 +1,95 @@
+//! The programs of the full archive. They bring their own C library, whose place `hack/package/programs` leaves open: each
+//! has a placeholder in the paths of its loader and its libraries. A wrapper would not do, because runc and the shim start
+//! themselves again.
+
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use component_base::programs;
+
+use super::archive::Archive;
+use super::{Installation, say};
+use crate::entries;
+
+pub const DIRECTORY: &str = "programs";
+const VERSIONS: &str = "VERSIONS";
+/// It is filled up with slashes.
+const PLACEHOLDER: &str = "/coracle-programs";
+const PLACE_LENGTH: usize = 128;
+/// The first of a group decides for all.
+const GROUPS: [&[&str]; 5] =
+    [&["containerd", "containerd-shim-runc-v2", "ctr"], &["runc"], &["crun"], &["nft"], &["kubectl"]];
+
+pub fn is_bundle(directory: &Path) -> bool {
+    directory.join(VERSIONS).is_file()
+}
+
+/// None from the small archive.
+pub fn chosen(archive: &Archive, is_wanted: &dyn Fn(&str) -> bool) -> Vec<&'static str> {
+    if !is_bundle(&archive.directory.join(DIRECTORY)) {
+        return Vec::new();
+    }
+    GROUPS.into_iter().filter(|group| is_wanted(group[0])).flatten().copied().collect()
+}
+
+pub fn install(installation: &Installation, chosen: &[&str]) -> anyhow::Result<()> {
+    if chosen.is_empty() {
+        return Ok(());
+    }
+
+    // The program finds them from its own path, which has no links.
+    let bin_dir = match installation.root {
+        Some(_) => installation.bin_dir.clone(),
+        None => crate::directories::resolved(&installation.bin_dir)?,
+    };
+    let (source, target) = (installation.archive.directory.join(DIRECTORY), programs::bundle_beside(&bin_dir));
+    let place = padded(target.as_os_str().as_bytes())?;
+    say(&format!("installing {} in {}", chosen.join(", "), target.display()));
+
+    installation.put(&target.join(VERSIONS), 0o644, &installation.archive.read(source.join(VERSIONS))?)?;
+    for (part, mode) in [("licenses", 0o644), ("lib", 0o755)] {
+        for file in entries(&source.join(part))? {
+            let name = file.file_name().context("a file has a name")?;
+            installation.put(&target.join(part).join(name), mode, &installation.archive.read(&file)?)?;
+        }
+    }
+    for name in chosen {
+        let mut program = installation.archive.read(source.join("bin").join(name))?;
+        relocate(&mut program, &place)?;
+        installation.put(&target.join("bin").join(name), 0o755, &program)?;
+    }
+    Ok(())
+}
+
+fn padded(directory: &[u8]) -> anyhow::Result<Vec<u8>> {
+    ensure!(
+        directory.len() <= PLACE_LENGTH && !directory.contains(&b':'),
+        "INSTALL_CORACLE_BIN_DIR is too long for the programs of the full archive, or has a colon"
+    );
+    let mut place = directory.to_vec();
+    place.resize(PLACE_LENGTH, b'/');
+    Ok(place)
+}
+
+fn relocate(program: &mut [u8], place: &[u8]) -> anyhow::Result<()> {
+    for start in Vec::from_iter(memchr::memmem::find_iter(program, &padded(PLACEHOLDER.as_bytes())?)) {
+        program[start..start + PLACE_LENGTH].copy_from_slice(place);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_placeholder_becomes_the_directory_and_nothing_moves() {
+        let with = |directory: &str| format!("a{directory:/<128}/lib/ld.so\0{directory:/<128}/lib\0").into_bytes();
+        let mut program = with(PLACEHOLDER);
+        relocate(&mut program, &padded(b"/opt/lib/coracle").unwrap()).unwrap();
+
+        assert_eq!(program, with("/opt/lib/coracle"));
+        assert!(padded(&[b'a'; 129]).is_err());
+    }
+}

@@ -1,0 +1,216 @@
+//! `install.sh`: installs or upgrades the service from an unpacked archive. All checks come before the first change.
+
+mod advice;
+mod archive;
+mod bundle;
+mod checks;
+mod definition;
+mod packages;
+mod start;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use component_base::{durable, programs};
+
+use self::archive::{Archive, Version};
+pub(crate) use self::bundle::is_bundle;
+use self::checks::FutureService;
+use self::definition::{GivenSettings, ServiceDefinition};
+use crate::service::{Role, Service, ServiceManager};
+use crate::{ETC_DIR, PROGRAMS, remove_file, tell};
+
+/// The second one is for a read-only `/usr`.
+const BIN_DIRS: [&str; 2] = ["/usr/local/bin", "/opt/bin"];
+
+fn say(text: &str) {
+    tell(&format!("==> {text}"));
+}
+
+/// One run of `install.sh`.
+struct Installation {
+    variables: BTreeMap<String, String>,
+    /// `DESTDIR`.
+    root: Option<PathBuf>,
+    service: Service,
+    archive: Archive,
+    bin_dir: PathBuf,
+    installed: Option<Version>,
+}
+
+/// `arguments` are those of the script: maybe a role, and then flags.
+pub fn run(archive_dir: &Path, arguments: &[String]) -> anyhow::Result<()> {
+    let text =
+        |(name, value): (std::ffi::OsString, std::ffi::OsString)| name.into_string().ok().zip(value.into_string().ok());
+    let variables = BTreeMap::from_iter(std::env::vars_os().filter_map(text));
+    let option = |name: &str| variables.get(name).filter(|value| !value.is_empty());
+    let root = option("DESTDIR").map(PathBuf::from);
+    let read = |file: PathBuf| fs::read_to_string(below(root.as_deref(), &file)).ok();
+
+    let manager = if root.is_some() { Some(ServiceManager::Systemd) } else { ServiceManager::running() };
+    let as_role = |role| Service { manager: manager.unwrap_or(ServiceManager::Systemd), role };
+    let earlier_text = |role| read(as_role(role).file()).or_else(|| read(as_role(role).kept_file()));
+    let stored = |role| read(as_role(role).environment_file()).unwrap_or_default();
+    let usual = usual_role(option("CORACLE_URL"), &stored(Role::Server), earlier_text(Role::Agent).is_some());
+    let (role, flags) = split_role(arguments, usual)?;
+    let service = as_role(role);
+    if root.is_none() {
+        checks::machine(service, manager.is_some())?;
+    }
+
+    let earlier = ServiceDefinition::parse(service, &earlier_text(role).unwrap_or_default(), &stored(role));
+    let bin_dir = match option("INSTALL_CORACLE_BIN_DIR").map(PathBuf::from).or(earlier.bin_dir.clone()) {
+        Some(chosen) => std::path::absolute(chosen)?,
+        None => BIN_DIRS[usize::from(root.is_none() && checks::is_read_only(BIN_DIRS[0].as_ref()))].into(),
+    };
+    let keeps_flags = option("INSTALL_CORACLE_KEEP_FLAGS").is_none_or(|value| value != "0");
+    let definition = earlier.changed(service.manager, &GivenSettings::new(flags, &variables)?, keeps_flags);
+
+    let installed = Version::of(&below(root.as_deref(), &bin_dir.join("coracle"))).ok();
+    let archive = Archive::open(archive_dir)?;
+    Installation { variables, root, service, archive, bin_dir, installed }.carry_out(definition)
+}
+
+/// An upgrade keeps the role. A server knows its own URL; another one may be an agent's command on the wrong machine.
+fn usual_role(url: Option<&String>, variables_of_server: &str, is_agent: bool) -> Role {
+    let is_known =
+        |url: &String| variables_of_server.lines().any(|line| line.strip_prefix("CORACLE_URL=") == Some(url));
+    if is_agent || url.is_some_and(|url| !is_known(url)) { Role::Agent } else { Role::Server }
+}
+
+fn split_role(arguments: &[String], usual: Role) -> anyhow::Result<(Role, &[String])> {
+    match arguments {
+        [first, flags @ ..] if first == "server" => Ok((Role::Server, flags)),
+        [first, flags @ ..] if first == "agent" => Ok((Role::Agent, flags)),
+        [first, ..] if !first.is_empty() && !first.starts_with('-') => {
+            bail!("unknown argument {first}: give server or agent, then flags")
+        }
+        flags => Ok((usual, flags)),
+    }
+}
+
+fn below(root: Option<&Path>, path: &Path) -> PathBuf {
+    root.map_or_else(|| path.to_owned(), |root| root.join(path.strip_prefix("/").unwrap_or(path)))
+}
+
+impl Installation {
+    /// `INSTALL_CORACLE_` and this name.
+    fn has_option(&self, name: &str) -> bool {
+        self.variables.get(&format!("INSTALL_CORACLE_{name}")).is_some_and(|value| !value.is_empty())
+    }
+
+    fn program(&self) -> PathBuf {
+        self.bin_dir.join("coracle")
+    }
+
+    fn carry_out(&self, mut definition: ServiceDefinition) -> anyhow::Result<()> {
+        self.check_version()?;
+        if definition.has_earlier_flags {
+            say("keeping the earlier flags; INSTALL_CORACLE_KEEP_FLAGS=0 forgets them");
+        }
+        if let Some(root) = &self.root {
+            self.put_programs(&bundle::chosen(&self.archive, &|_| true))?;
+            self.put_service(&definition)?;
+            say(&format!("{} {} is in {}", self.service.name(), self.archive.version, root.display()));
+            return Ok(());
+        }
+
+        checks::writable(self)?;
+        let future = FutureService::of(self, &definition)?;
+        future.check(self, &definition)?;
+        let bundled = self.bundled_programs(&future);
+        future.check_age_of_machine(self, &bundled)?;
+        packages::install_missing(self, &future, &bundled)?;
+
+        self.put_programs(&bundled)?;
+        let pod_problem = future.try_pods(self, &mut definition);
+        self.put_service(&definition)?;
+        start::service(self, &future)?;
+        if let Some(problem) = pod_problem {
+            say(&format!("no pod can start here, as `coracle check-config` shows too: {problem}"));
+        }
+        Ok(())
+    }
+
+    fn check_version(&self) -> anyhow::Result<()> {
+        let new = &self.archive.version;
+        let Some(installed) = self.installed.as_ref().filter(|installed| *installed != new) else { return Ok(()) };
+        if installed > new && !self.has_option("DOWNGRADE") {
+            bail!(
+                "version {installed} is installed, which is newer than {new}: set INSTALL_CORACLE_DOWNGRADE=1 to replace it"
+            );
+        }
+        say(&format!("upgrading from {installed} to {new}"));
+        Ok(())
+    }
+
+    /// The machine's own programs stay in use: a containerd cannot open the data of a newer one.
+    fn bundled_programs(&self, future: &FutureService) -> Vec<&'static str> {
+        let earlier = programs::bundle_beside(&self.bin_dir).join("bin");
+        let is_wanted = |name: &str| {
+            let is_lacking = !programs::is_installed(name) || name == "nft" && host::versions::old_nft().is_some();
+            earlier.join(name).exists() || is_lacking && (name == "kubectl" || future.needs(name))
+        };
+        bundle::chosen(&self.archive, &is_wanted)
+    }
+
+    /// Replaces a file atomically, even while it runs.
+    fn put(&self, target: &Path, mode: u32, contents: &[u8]) -> anyhow::Result<()> {
+        let target = below(self.root.as_deref(), target);
+        let directory = target.parent().unwrap_or(&target);
+        fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+        Ok(durable::write(&target, mode, contents)?)
+    }
+
+    fn put_programs(&self, bundled: &[&str]) -> anyhow::Result<()> {
+        bundle::install(self, bundled)?;
+        for name in PROGRAMS {
+            self.put(&self.bin_dir.join(name), 0o755, &self.archive.read(name)?)?;
+        }
+        Ok(())
+    }
+
+    fn service_text(&self, definition: &ServiceDefinition) -> anyhow::Result<String> {
+        Ok(match self.service.manager {
+            ServiceManager::Systemd => {
+                let template = String::from_utf8(self.archive.read(&self.service.unit())?)?;
+                definition.as_unit(&template, &self.program(), self.service.role)
+            }
+            ServiceManager::OpenRc => definition.as_openrc_script(&self.program(), self.service.role),
+        })
+    }
+
+    fn put_service(&self, definition: &ServiceDefinition) -> anyhow::Result<()> {
+        let mode = if self.service.manager == ServiceManager::Systemd { 0o644 } else { 0o755 };
+        self.put(&self.service.file(), mode, self.service_text(definition)?.as_bytes())?;
+
+        let (file, variables) = (self.service.environment_file(), definition.environment_text());
+        if !variables.is_empty() || below(self.root.as_deref(), &file).exists() {
+            self.put(&file, 0o600, variables.as_bytes())?;
+        }
+        for role in Role::ALL {
+            remove_file(&below(self.root.as_deref(), &Service { role, ..self.service }.kept_file()))?;
+        }
+        Ok(())
+    }
+
+    fn written_directories(&self) -> [PathBuf; 2] {
+        [self.service.file().with_file_name(""), ETC_DIR.into()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_makes_an_agent_unless_the_server_has_joined_with_it() {
+        let url = Some("https://a:6443".to_owned());
+        assert_eq!(usual_role(None, "", false), Role::Server);
+        assert_eq!(usual_role(None, "", true), Role::Agent);
+        assert_eq!(usual_role(url.as_ref(), "CORACLE_URL=https://a:6443\n", false), Role::Server);
+        assert_eq!(usual_role(url.as_ref(), "CORACLE_URL=https://b:6443\n", false), Role::Agent);
+    }
+}

@@ -1,0 +1,106 @@
+//! Starts the installed service.
+
+use std::path::Path;
+use std::process::Command;
+
+use cni::program::answer;
+
+use super::archive::Version;
+use super::checks::FutureService;
+use super::{Installation, advice, say};
+use crate::NETWORK_MANAGER_FILE;
+use crate::service::{Role, ServiceManager, systemctl};
+
+const UNMANAGED: &str = "# From Coracle's install.sh. NetworkManager would remove the addresses and routes of pods.
+[device-coracle]
+match-device=interface-name:cni0;interface-name:coracle*
+managed=0
+";
+
+pub fn service(installation: &Installation, future: &FutureService) -> anyhow::Result<()> {
+    let service = installation.service;
+    if service.manager == ServiceManager::Systemd {
+        systemctl(&["daemon-reload"])?;
+    }
+    if !installation.has_option("SKIP_ENABLE") {
+        service.enable()?;
+    }
+    remove_newer_rules(installation)?;
+
+    if future.has_node() {
+        keep_network_manager_away(installation)?;
+    }
+    // Before the start, because a server cannot join through a closed firewall.
+    if installation.installed.is_none() {
+        for line in advice::on_firewall(service.role).into_iter().chain(advice::on_host(future)) {
+            say(&line);
+        }
+    }
+    if installation.has_option("SKIP_START") {
+        say(&format!("installed; start it with: {}", service.start_command()));
+        return Ok(());
+    }
+
+    say(&format!("starting {} and waiting until it is ready", service.name()));
+    service.restart()?;
+    say(&format!("{} is ready", service.name()));
+    if service.role == Role::Server {
+        after_start_of_server(installation);
+    }
+    Ok(())
+}
+
+/// Whether this run replaces that version, or a later one, by an earlier one.
+fn goes_back_before(installation: &Installation, version: &str) -> bool {
+    let version = Version::new(version);
+    installation.archive.version < version
+        && installation.installed.as_ref().is_some_and(|installed| *installed >= version)
+}
+
+/// The DNS server of 0.1.0 listens on another port than the rules name. Up to 0.3.0, nothing would admit new nodes to VXLAN.
+fn remove_newer_rules(installation: &Installation) -> anyhow::Result<()> {
+    for (version, table) in [("0.2.0", "coracle_dns"), ("0.3.1", "coracle_overlay")] {
+        if goes_back_before(installation, version) {
+            // The newer Coracle would restore them.
+            installation.service.stop()?;
+            for family in ["ip", "ip6"] {
+                answer("nft", &["delete", "table", family, table]);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn keep_network_manager_away(installation: &Installation) -> anyhow::Result<()> {
+    let file = Path::new(NETWORK_MANAGER_FILE);
+    if file.parent().is_some_and(Path::is_dir) && !file.exists() {
+        installation.put(file, 0o644, UNMANAGED.as_bytes())?;
+        answer("nmcli", &["general", "reload", "conf"]);
+    }
+    Ok(())
+}
+
+fn after_start_of_server(installation: &Installation) {
+    let kubectl = |arguments: &[&str]| {
+        let output = Command::new(installation.program())
+            .arg("kubectl")
+            .args(arguments)
+            .env_remove("KUBECONFIG")
+            .output()
+            .ok()?;
+        (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).trim().to_owned())
+    };
+
+    // Versions before 0.3.0 never remove this taint.
+    if goes_back_before(installation, "0.3.0")
+        && kubectl(&["taint", "nodes", "--all", "coracle.io/suspected-"])
+            .is_some_and(|error| !error.contains("suspected\" not found"))
+    {
+        say("cannot look for suspected nodes; run: kubectl taint nodes --all coracle.io/suspected-");
+    }
+    if !component_base::programs::is_installed("kubectl")
+        && let Some(error) = kubectl(&["version", "--client"])
+    {
+        say(error.trim_start_matches("error: "));
+    }
+}
