@@ -211,7 +211,11 @@ impl Kernel {
     fn sync(&mut self, process: i32, call: &Call) -> Result<Outcome> {
         let process = &self.processes[&process];
         let machine = &self.machines[usize::from(process.machine.0)];
-        let scope = machine.unsynced.begin_sync(&process.file(call.int(0))?)?;
+        let file = process.file(call.int(0))?;
+        // Servers tell each other the age of their key files, so that must come from the simulated clock.
+        file.set_modified(std::time::UNIX_EPOCH + machine.time(self.now, true))?;
+
+        let scope = machine.unsynced.begin_sync(&file)?;
         Ok(Outcome::Wait(Wait::Sync(scope), Some(self.now + around(machine.hardware.sync_time, &mut self.random))))
     }
 
