@@ -46,7 +46,8 @@ impl PacketFilter {
         }
 
         input.push(format!("{vxlan} counter drop"));
-        self.chain("vxlan", "filter hook input priority filter", &input);
+        // Newer versions of nft take the plain name for a keyword.
+        self.chain("vxlan-in", "filter hook input priority filter", &input);
     }
 
     /// Peers accept only sources in the node's pod range, and a program may have bound its socket to another address.
