@@ -73,7 +73,7 @@ adopt_variables_of_k3s() {
                 INSTALL_CORACLE_SKIP_ENABLE) eval "[ \"\$$name\" != false ]" || continue ;;
             CORACLE_URL | CORACLE_TOKEN | CORACLE_TOKEN_FILE | CORACLE_AGENT_TOKEN | CORACLE_NODE_NAME | CORACLE_DATA_DIR | \
                 CORACLE_CONFIG_FILE | CORACLE_KUBECONFIG_OUTPUT) ;;
-            CORACLE_KUBECONFIG_MODE) continue ;;
+            CORACLE_KUBECONFIG_MODE) own=INSTALL_$own ;;
             *) say "$name is ignored; give its flag instead, if Coracle has one"; continue ;;
         esac
         eval "export $own=\"\${$own-\$$name}\""
@@ -101,11 +101,6 @@ archive_ending() {
 download_and_install() {
     PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin
     adopt_variables_of_k3s
-    # k3s' agents ignore this variable.
-    case "${INSTALL_CORACLE_EXEC:-${1:-}}:${CORACLE_URL:-}" in
-        agent*) ;;
-        server* | *:) [ -z "${K3S_KUBECONFIG_MODE:-}" ] || set -- "$@" "--write-kubeconfig-mode=$K3S_KUBECONFIG_MODE" ;;
-    esac
     version=${INSTALL_CORACLE_VERSION:-$version} releases=${INSTALL_CORACLE_URL:-$releases}
     version=${version#v}
     case $version in *k3s*) die "$version is a version of k3s: give one of Coracle, or none for the newest" ;; esac
@@ -136,9 +131,16 @@ download_and_install() {
     tar -xzof "$scratch/$file" -C "$scratch" || die "cannot unpack $file in $scratch; set TMPDIR to a directory with more room"
     rm "$scratch/$file"
 
+    # As for k3s, this variable may have quotation marks. xargs reads them, and runs nothing of the text.
+    words=$(printf '%s\n' "${INSTALL_CORACLE_EXEC:-}" | xargs printf '%s\n') || die "INSTALL_CORACLE_EXEC has an open quotation mark"
     set -f
-    # shellcheck disable=SC2086 # lists of words
-    $sudo sh "$scratch/$name/install.sh" ${INSTALL_CORACLE_EXEC:-} "$@" </dev/null
+    IFS='
+'
+    # shellcheck disable=SC2086 # a word on each line
+    set -- $words "$@"
+    unset IFS
+    # shellcheck disable=SC2086 # a list of words
+    $sudo sh "$scratch/$name/install.sh" "$@" </dev/null
 }
 
 main() {

@@ -60,7 +60,9 @@ impl NodeDirectories {
 
 fn setting(key: &str) -> anyhow::Result<PathBuf> {
     let invocations = unit::invocations(&files::local, ServiceInvocation::running)?;
-    let evaluate = |invocation| EffectiveSettings::of(invocation, &files::local);
+    let evaluate = |invocation: &ServiceInvocation| {
+        EffectiveSettings::of(invocation, &files::local).context(invocation.source.clone())
+    };
     let candidates = invocations.iter().map(evaluate).collect::<Result<Vec<_>, _>>()?;
 
     let value = agreed(&candidates, key)?.and_then(<[_]>::first).filter(|value| !value.is_empty());

@@ -21,6 +21,11 @@ pub use self::directories::NodeDirectories;
 const ETC_DIR: &str = "/etc/coracle";
 const PROGRAMS: [&str; 3] = ["coracle", "coracle-killall", "coracle-uninstall"];
 const NETWORK_MANAGER_FILE: &str = "/etc/NetworkManager/conf.d/coracle.conf";
+const UNMANAGED: &str = "# From Coracle's install.sh. NetworkManager would remove the addresses and routes of pods.
+[device-coracle]
+match-device=interface-name:cni0;interface-name:coracle*
+managed=0
+";
 
 /// A lost terminal must not end the work halfway, so this does not panic.
 fn tell(text: &str) {

@@ -10,9 +10,10 @@ use component_base::{durable, mountinfo, programs};
 use host::k3s_directory::K3S_FILES;
 
 use crate::directories::{NodeDirectories, mounts_inside, resolved};
+use crate::install::bundle;
 use crate::killall::{self, KillScope};
 use crate::service::{Role, Service, ServiceManager};
-use crate::{ETC_DIR, NETWORK_MANAGER_FILE, PROGRAMS, entries, is_from_debian_package, remove_file, tell};
+use crate::{ETC_DIR, NETWORK_MANAGER_FILE, PROGRAMS, UNMANAGED, entries, is_from_debian_package, remove_file, tell};
 
 /// A disk that is mounted at one of these, or below the last, holds only Coracle's data.
 const OWN_DISKS: [&str; 7] =
@@ -194,7 +195,9 @@ fn remove_traces() -> anyhow::Result<()> {
     if !kubelet.exists() {
         remove_file(kubelet)?;
     }
-    remove_file(NETWORK_MANAGER_FILE.as_ref())?;
+    if fs::read_to_string(NETWORK_MANAGER_FILE).is_ok_and(|text| text == UNMANAGED) {
+        remove_file(NETWORK_MANAGER_FILE.as_ref())?;
+    }
 
     // containerd has mounted the directory on itself.
     let namespaces = Path::new("/run/netns");
@@ -213,8 +216,11 @@ fn remove_programs(bin_dir: &Path) -> anyhow::Result<()> {
     }
 
     let bundle = programs::bundle_beside(&resolved(bin_dir)?);
-    if crate::install::is_bundle(&bundle) {
-        remove_tree(&bundle).with_context(|| bundle.display().to_string())?;
+    if bundle::is_bundle(&bundle) {
+        for part in bundle::PARTS {
+            remove_tree(&bundle.join(part)).with_context(|| bundle.display().to_string())?;
+        }
+        let _ = fs::remove_dir(&bundle);
     }
     for program in PROGRAMS {
         remove_file(&bin_dir.join(program))?;

@@ -156,6 +156,7 @@ check() {
     # The new settings were checked above, and an archive with check-start installs the programs.
     known='valid settings'
     case $program in "$staged"/*) ! "$program" check-start --help >/dev/null 2>&1 || known="$known|program" ;; esac
+    [ ! -e "${program%/*}/programs/bin/nft" ] || known="$known|version of nft|nftables features"
     ! missing=$(printf '%s\n' "$missing" | grep -vE "^missing ($known)") || fail "$missing"
 }
 

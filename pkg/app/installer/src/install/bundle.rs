@@ -14,6 +14,8 @@ use crate::entries;
 
 pub const DIRECTORY: &str = "programs";
 const VERSIONS: &str = "VERSIONS";
+/// The last one marks the directory.
+pub const PARTS: [&str; 4] = ["bin", "lib", "licenses", VERSIONS];
 /// It is filled up with slashes.
 const PLACEHOLDER: &str = "/coracle-programs";
 const PLACE_LENGTH: usize = 128;

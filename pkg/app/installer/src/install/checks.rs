@@ -72,6 +72,25 @@ pub fn writable(installation: &Installation) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Versions before the command `installer` know neither OpenRC nor the programs of the full archive.
+pub fn earlier_version(installation: &Installation) -> anyhow::Result<()> {
+    let Installation { archive, bin_dir, service, .. } = installation;
+    if archive.has_command("installer") {
+        return Ok(());
+    }
+
+    let (version, bundle) = (&archive.version, programs::bundle_beside(bin_dir));
+    ensure!(service.manager == ServiceManager::Systemd, "version {version} needs systemd");
+    for program in ["containerd", "runc", "nft"] {
+        ensure!(
+            !bundle.join("bin").join(program).exists() || programs::is_installed(program),
+            "version {version} cannot use the {program} in {}: install that program with your package manager first",
+            bundle.display()
+        );
+    }
+    Ok(())
+}
+
 /// The service as it will be.
 pub struct FutureService {
     /// systemd understands more forms than Coracle does.
@@ -104,7 +123,7 @@ impl FutureService {
         };
 
         let mut future = Self::read(&read);
-        future.is_new = installation.installed.is_none() && !future.data_dir().is_some_and(|it| has_data(&it));
+        future.is_new = !service.is_installed() && !future.data_dir().is_some_and(|it| has_data(&it));
         Ok(future)
     }
 
@@ -131,7 +150,7 @@ impl FutureService {
         let has_runtime = self.has_node() && self.setting("container-runtime-endpoint").is_none();
         match program {
             "nft" => self.has_node(),
-            "crun" => has_runtime && self.is_new && self.setting("default-runtime").is_none_or(|name| name == "crun"),
+            "crun" => has_runtime && self.setting("default-runtime").map_or(self.is_new, |name| name == "crun"),
             _ => has_runtime,
         }
     }
@@ -164,7 +183,11 @@ impl FutureService {
                 invocation.environment.entry("PATH".to_owned()).or_insert(path);
 
                 if let Err(problem) = invocation.check_with(&installation.archive.program(), &["check-start"]) {
-                    refuse(installation, &format!("{problem:#}"))?;
+                    let is_about_flags =
+                        definition.has_earlier_flags && format!("{problem}").contains("unexpected argument");
+                    let way_out =
+                        if is_about_flags { " (INSTALL_CORACLE_KEEP_FLAGS=0 forgets the earlier flags)" } else { "" };
+                    refuse(installation, &format!("{problem:#}{way_out}"))?;
                 }
             }
             Ok(_) => {}
@@ -180,6 +203,19 @@ impl FutureService {
 
         let nft = host::versions::old_nft().filter(|_| !bundled.contains(&"nft"));
         host::versions::old_kernel().or(nft).map_or(Ok(()), |problem| refuse(installation, &problem))
+    }
+
+    /// With `/var/bin` for the programs, they would lie in the data directory.
+    pub fn check_place_of_bundle(&self, installation: &Installation, bundled: &[&str]) -> anyhow::Result<()> {
+        let bundle = programs::bundle_beside(&installation.bin_dir);
+        let overlaps = |directory: &&str| bundle.starts_with(directory) || Path::new(directory).starts_with(&bundle);
+        match ["data-dir", "run-dir"].into_iter().filter_map(|key| self.setting(key)).find(overlaps) {
+            Some(directory) if !bundled.is_empty() => bail!(
+                "the programs of the full archive would go to {}, but the node uses {directory}: give another INSTALL_CORACLE_BIN_DIR",
+                bundle.display()
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Starts a sandbox on a new node, and chooses crun if that works with it: it needs half of runc's time for an exec probe.

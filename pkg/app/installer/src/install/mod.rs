@@ -2,7 +2,7 @@
 
 mod advice;
 mod archive;
-mod bundle;
+pub(crate) mod bundle;
 mod checks;
 mod definition;
 mod packages;
@@ -16,7 +16,6 @@ use anyhow::{Context as _, bail};
 use component_base::{durable, programs};
 
 use self::archive::{Archive, Version};
-pub(crate) use self::bundle::is_bundle;
 use self::checks::FutureService;
 use self::definition::{GivenSettings, ServiceDefinition};
 use crate::service::{Role, Service, ServiceManager};
@@ -66,7 +65,13 @@ pub fn run(archive_dir: &Path, arguments: &[String]) -> anyhow::Result<()> {
         None => BIN_DIRS[usize::from(root.is_none() && checks::is_read_only(BIN_DIRS[0].as_ref()))].into(),
     };
     let keeps_flags = option("INSTALL_CORACLE_KEEP_FLAGS").is_none_or(|value| value != "0");
-    let definition = earlier.changed(service.manager, &GivenSettings::new(flags, &variables)?, keeps_flags);
+    // The download passes on K3S_KUBECONFIG_MODE under this name. k3s' agents ignore it too.
+    let mode = option("INSTALL_CORACLE_KUBECONFIG_MODE").filter(|_| role == Role::Server);
+    let flags = Vec::from_iter(flags.iter().cloned().chain(mode.map(|mode| format!("--write-kubeconfig-mode={mode}"))));
+    let definition = earlier.changed(service.manager, &GivenSettings::new(&flags, &variables)?, keeps_flags);
+    if option("K3S_URL").is_some() && option("CORACLE_URL").is_none() {
+        say("K3S_URL counts only for a download; to join a cluster, set CORACLE_URL and CORACLE_TOKEN");
+    }
 
     let installed = Version::of(&below(root.as_deref(), &bin_dir.join("coracle"))).ok();
     let archive = Archive::open(archive_dir)?;
@@ -118,13 +123,16 @@ impl Installation {
         }
 
         checks::writable(self)?;
+        checks::earlier_version(self)?;
         let future = FutureService::of(self, &definition)?;
         future.check(self, &definition)?;
         let bundled = self.bundled_programs(&future);
         future.check_age_of_machine(self, &bundled)?;
+        future.check_place_of_bundle(self, &bundled)?;
         packages::install_missing(self, &future, &bundled)?;
 
         self.put_programs(&bundled)?;
+        fs::create_dir_all(ETC_DIR).context(ETC_DIR)?;
         let pod_problem = future.try_pods(self, &mut definition);
         self.put_service(&definition)?;
         start::service(self, &future)?;

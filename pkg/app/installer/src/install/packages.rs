@@ -18,7 +18,7 @@ const MANAGERS: [&str; 5] = [
     "apt-get -qq -o DPkg::Lock::Timeout=600 -o DPkg::Use-Pty=0 install --no-install-recommends --no-remove --no-upgrade ca-certificates",
     "dnf --quiet --assumeyes install",
     "zypper --quiet --non-interactive install",
-    "pacman --sync --refresh --needed --noconfirm",
+    "pacman --sync --needed --noconfirm",
     "apk add --quiet",
 ];
 
@@ -30,14 +30,19 @@ pub fn install_missing(installation: &Installation, future: &FutureService, bund
     let missing =
         || Vec::from_iter(PACKAGES.iter().filter(|(program, _)| is_missing(program)).map(|(_, package)| *package));
     let wanted = missing();
-    if wanted.is_empty() || installation.has_option("SKIP_PACKAGES") {
+    let lacks_named_crun = is_missing("crun") && future.setting("default-runtime").is_some();
+    if wanted.is_empty() && !lacks_named_crun || installation.has_option("SKIP_PACKAGES") {
         return Ok(());
     }
 
-    say(&format!("installing the packages {}", wanted.join(" ")));
+    say(&format!("installing the packages {}", if wanted.is_empty() { "crun".to_owned() } else { wanted.join(" ") }));
     if is_installed("apt-get") {
         // One source that fails does not matter if another has the packages.
         let _ = run(programs::command("apt-get").args(["-qq", "update"]));
+    }
+    // A fresh image has no lists. Refreshing those of a used system would make a partial upgrade, which Arch does not support.
+    if is_installed("pacman") && !std::path::Path::new("/var/lib/pacman/sync/core.db").exists() {
+        let _ = run(programs::command("pacman").args(["--sync", "--refresh"]));
     }
     // One at a time, because the package of containerd may bring runc along.
     for package in &wanted {
@@ -57,7 +62,7 @@ pub fn install_missing(installation: &Installation, future: &FutureService, bund
     }
     // A node works without it.
     if is_missing("crun") {
-        let _ = install_command("crun")?.output();
+        let _ = install_command("crun").map(|mut command| command.output());
     }
     Ok(())
 }

@@ -8,14 +8,8 @@ use cni::program::answer;
 use super::archive::Version;
 use super::checks::FutureService;
 use super::{Installation, advice, say};
-use crate::NETWORK_MANAGER_FILE;
 use crate::service::{Role, ServiceManager, systemctl};
-
-const UNMANAGED: &str = "# From Coracle's install.sh. NetworkManager would remove the addresses and routes of pods.
-[device-coracle]
-match-device=interface-name:cni0;interface-name:coracle*
-managed=0
-";
+use crate::{NETWORK_MANAGER_FILE, UNMANAGED};
 
 pub fn service(installation: &Installation, future: &FutureService) -> anyhow::Result<()> {
     let service = installation.service;
@@ -31,10 +25,17 @@ pub fn service(installation: &Installation, future: &FutureService) -> anyhow::R
         keep_network_manager_away(installation)?;
     }
     // Before the start, because a server cannot join through a closed firewall.
-    if installation.installed.is_none() {
+    if future.is_new || installation.installed.is_none() {
         for line in advice::on_firewall(service.role).into_iter().chain(advice::on_host(future)) {
             say(&line);
         }
+    }
+    let path = installation.variables.get("PATH").map_or("", String::as_str);
+    if installation.installed.is_none() && !std::env::split_paths(path).any(|listed| listed == installation.bin_dir) {
+        say(&format!(
+            "the programs are in {0}; add it to your PATH: export PATH=$PATH:{0}",
+            installation.bin_dir.display()
+        ));
     }
     if installation.has_option("SKIP_START") {
         say(&format!("installed; start it with: {}", service.start_command()));
@@ -42,7 +43,13 @@ pub fn service(installation: &Installation, future: &FutureService) -> anyhow::R
     }
 
     say(&format!("starting {} and waiting until it is ready", service.name()));
-    service.restart()?;
+    if let Err(error) = service.restart() {
+        say(&format!(
+            "{} is installed, and keeps trying. Run install.sh again with the right settings, or coracle-uninstall",
+            service.name()
+        ));
+        return Err(error);
+    }
     say(&format!("{} is ready", service.name()));
     if service.role == Role::Server {
         after_start_of_server(installation);

@@ -25,13 +25,14 @@ pub fn remove(directories: &NodeDirectories) -> anyhow::Result<()> {
     // The bridge and the overlay are ours if we have their configuration.
     let cni_dir = directories.data.join("agent/cni");
     let dns_rules = answer("nft", &["list", "chain", "ip6", "coracle_dns", "raw-output"]).unwrap_or_default();
+    // A failure here must not keep the rules.
     let has_other_bridge = netlink::block_on(async |netlink| {
         if cni_dir.is_dir() {
             delete_links(netlink).await?;
         }
         delete_routes_and_addresses(netlink, &dns_rules).await?;
         Ok(netlink.links().await?.iter().any(|link| link.is_bridge))
-    })?;
+    });
 
     for (family, table) in tables {
         if answer("nft", &["delete", "table", family, table]).is_none() {
@@ -39,7 +40,7 @@ pub fn remove(directories: &NodeDirectories) -> anyhow::Result<()> {
         }
     }
     cni::firewall::forget_pods(&cni_dir);
-    sysctls::put_back_forwarding(&directories.run, has_other_bridge)
+    sysctls::put_back_forwarding(&directories.run, has_other_bridge?)
 }
 
 /// Family and name, from the output of `nft list tables`.
