@@ -2,7 +2,7 @@
 //! service or after `su`.
 
 use std::ffi::{OsStr, OsString};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -24,12 +24,21 @@ pub fn bundle_beside(bin_dir: &Path) -> PathBuf {
     bin_dir.parent().unwrap_or(bin_dir).join("lib/coracle")
 }
 
+/// Only if root or this user alone can have put them there: beside an archive that is unpacked in `/tmp`, anybody can.
+fn bundled_programs(bin_dir: &Path) -> Option<PathBuf> {
+    let directory = bundle_beside(bin_dir).join("bin");
+    let is_private = |path: &Path| {
+        let owners = [0, rustix::process::geteuid().as_raw()];
+        path.metadata().is_ok_and(|it| owners.contains(&it.uid()) && it.mode() & 0o002 == 0)
+    };
+    directory.ancestors().take(4).all(is_private).then_some(directory)
+}
+
 fn directories() -> Vec<PathBuf> {
-    let own = std::env::current_exe().ok();
-    let bundled = own.as_deref().and_then(Path::parent).map(|bin_dir| bundle_beside(bin_dir).join("bin"));
+    let bundled = std::env::current_exe().ok().and_then(|own| bundled_programs(own.parent()?));
     let path = std::env::var_os("PATH").unwrap_or_default();
     let listed = std::env::split_paths(&path).filter(|directory| !directory.as_os_str().is_empty());
-    bundled.into_iter().filter(|it| it.is_dir()).chain(listed).chain(USUAL_DIRECTORIES.map(PathBuf::from)).collect()
+    bundled.into_iter().chain(listed).chain(USUAL_DIRECTORIES.map(PathBuf::from)).collect()
 }
 
 /// The value of PATH for a child that starts further programs.
@@ -58,6 +67,16 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn programs_in_a_directory_that_anybody_can_change_are_not_taken() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(root.path().join("lib/coracle/bin")).unwrap();
+        assert!(bundled_programs(&root.path().join("bin")).is_some());
+
+        std::fs::set_permissions(root.path(), std::fs::Permissions::from_mode(0o1777)).unwrap();
+        assert_eq!(bundled_programs(&root.path().join("bin")), None);
+    }
 
     #[test]
     fn a_directory_or_a_plain_file_of_that_name_hides_no_program() {
