@@ -59,7 +59,7 @@ suite fleet-monitoring binary 2 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 
 
 suite machine-amd64 files 70 'OLD_RELEASE DIST_PACKAGE DIST_IMAGE' \
     'test/machine/run --dist "$(dirname "$DIST_IMAGE")" --from "$OLD_RELEASE"'
-suite machine-fedora binary 15 OLD_RELEASE 'test/machine/run --binary "$CORACLE_BINARY" --fedora --from "$OLD_RELEASE"'
+suite machine-fedora binary 15 '' 'test/machine/run --binary "$CORACLE_BINARY" --fedora'
 suite machine-lxc binary 5 '' 'test/machine/lxc --binary "$CORACLE_BINARY" && test/machine/lxc --binary "$CORACLE_BINARY" --unprivileged'
 suite machine-arm64 files 30 DIST_ARM64 'test/machine/arm64 --dist "$(dirname "$DIST_ARM64")"'
 

@@ -97,11 +97,8 @@ fn for_network(mut commands: Vec<String>) -> String {
 pub fn on_host(future: &FutureService) -> Vec<String> {
     let mut lines = Vec::new();
     let is_enforcing = fs::read_to_string("/sys/fs/selinux/enforce").is_ok_and(|mode| mode == "1");
-    if is_enforcing && future.needs("containerd") && future.setting("selinux") != Some("true") {
-        lines.push(
-            "SELinux is enforcing, but does not confine pods. That needs a policy for containers, and `selinux: true`"
-                .to_owned(),
-        );
+    if is_enforcing && future.needs("containerd") {
+        lines.extend(on_selinux(&label_of("containerd"), future.setting("selinux") == Some("true")).map(str::to_owned));
     }
     if future.has_node() && Path::new("/etc/systemd/system/timers.target.wants/nm-cloud-setup.timer").exists() {
         lines.push(
@@ -111,6 +108,27 @@ pub fn on_host(future: &FutureService) -> Vec<String> {
         );
     }
     lines
+}
+
+/// Empty if the program has none.
+fn label_of(program: &str) -> String {
+    let mut label = [0; 256];
+    let read = |file| rustix::fs::getxattr(file, "security.selinux", &mut label[..]).ok();
+    let length = programs::find(program).and_then(read).unwrap_or(0);
+    String::from_utf8_lossy(&label[..length]).into_owned()
+}
+
+/// The sandbox of the installation shows nothing here: the policy confines containerd only when a service starts it.
+fn on_selinux(label_of_containerd: &str, labels_containers: bool) -> Option<&'static str> {
+    if label_of_containerd.contains(":dockerd_exec_t:") {
+        return Some(
+            "no pod will start: SELinux confines containerd as dockerd_t, and the policy has no rules for Coracle's directories. \
+             Add such rules, or run `setenforce 0` and set SELINUX=permissive in /etc/selinux/config",
+        );
+    }
+    (!labels_containers).then_some(
+        "SELinux is enforcing, but does not confine pods. That needs a policy for containers, and `selinux: true`",
+    )
 }
 
 #[cfg(test)]

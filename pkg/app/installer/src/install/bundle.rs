@@ -28,14 +28,14 @@ pub fn is_bundle(directory: &Path) -> bool {
 }
 
 /// None from the small archive.
-pub fn chosen(archive: &Archive, is_wanted: &dyn Fn(&str) -> bool) -> Vec<&'static str> {
+pub(super) fn chosen(archive: &Archive, is_wanted: &dyn Fn(&str) -> bool) -> Vec<&'static str> {
     if !is_bundle(&archive.directory.join(DIRECTORY)) {
         return Vec::new();
     }
     GROUPS.into_iter().filter(|group| is_wanted(group[0])).flatten().copied().collect()
 }
 
-pub fn install(installation: &Installation, chosen: &[&str]) -> anyhow::Result<()> {
+pub(super) fn install(installation: &Installation, chosen: &[&str]) -> anyhow::Result<()> {
     if chosen.is_empty() {
         return Ok(());
     }

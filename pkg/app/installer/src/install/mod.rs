@@ -183,7 +183,7 @@ impl Installation {
     fn service_text(&self, definition: &ServiceDefinition) -> anyhow::Result<String> {
         Ok(match self.service.manager {
             ServiceManager::Systemd => {
-                let template = String::from_utf8(self.archive.read(&self.service.unit())?)?;
+                let template = String::from_utf8(self.archive.read(self.service.unit())?)?;
                 definition.as_unit(&template, &self.program(), self.service.role)
             }
             ServiceManager::OpenRc => definition.as_openrc_script(&self.program(), self.service.role),
