@@ -70,7 +70,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (6, &["pod-checks"]),
     (7, &["config", "recovery"]),
     (8, &["agent", "dev-description"]),
-    (9, &["dev-cluster", "server"]),
+    (9, &["dev-cluster", "installer", "server"]),
     (10, &["cli", "envtest"]),
     (11, &["coracle"]),
 ];
@@ -88,6 +88,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("pki", "component-base"),
     ("cel", "apimachinery"),
     ("netlink", "families"),
+    ("nft", "component-base"),
     ("nft", "families"),
 ];
 
