@@ -103,7 +103,7 @@ download_and_install() {
     adopt_variables_of_k3s
     version=${INSTALL_CORACLE_VERSION:-$version} releases=${INSTALL_CORACLE_URL:-$releases}
     version=${version#v}
-    case $version in *k3s*) die "$version is a version of k3s: give one of Coracle, or none for the newest" ;; esac
+    case $version in *k3s*) die "$version is a version of k3s: give a version of Coracle, or leave it out" ;; esac
     [ -n "$version" ] && [ -n "$releases" ] ||
         die "coracle is missing beside install.sh: run it from the unpacked release archive, or set INSTALL_CORACLE_URL and INSTALL_CORACLE_VERSION"
     case $(uname -m) in
