@@ -50,12 +50,11 @@ impl ItemEncoder {
             return render::message(found, &stored);
         }
         if render::is_partial_message(found, *media) {
-            return render::partial_message(stored.body()).map(Bytes::from);
+            return render::partial_message(stored.body()).map(trimmed);
         }
         if !render::is_stored_json(found, *media) {
             let tree = self.shaped(found, render::needed_tree(found, stored.body(), *media)?);
-            // A slow reader holds the item, so it gets no spare capacity.
-            return serialized(&tree, *media).map(|item| item.into_boxed_slice().into());
+            return serialized(&tree, *media).map(trimmed);
         }
         match self.table {
             Some(options) => table::stored_row(found, options, stored.body(), self.now).map(Bytes::from),
@@ -85,6 +84,11 @@ impl ItemEncoder {
             None => Ok(render::message(found, &stored)?.len()),
         }
     }
+}
+
+/// A slow reader holds the item, so it gets no spare capacity.
+fn trimmed(item: Vec<u8>) -> Bytes {
+    item.into_boxed_slice().into()
 }
 
 fn serialized(item: &Value, media: NegotiatedMedia) -> ApiResult<Vec<u8>> {
