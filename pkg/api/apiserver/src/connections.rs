@@ -6,7 +6,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use component_base::http::{ConnectionActivity, ConnectionSlots, TrackedBody, WriteTimeoutSocket};
+use component_base::http::{ConnectionActivity, ConnectionSlots, HeadTimeoutStream, TrackedBody, WriteTimeoutSocket};
 use component_base::task::spawn;
 use futures::FutureExt as _;
 use http::{Request, StatusCode};
@@ -48,7 +48,7 @@ pub struct ConnectionLimits {
     pub connections_max: usize,
     /// Timeout of the TLS handshake.
     pub handshake: Duration,
-    /// Timeout for the head of an HTTP/1 request, which is also the idle timeout of such a connection.
+    /// Timeout for the head of an HTTP/1 request, from its first byte.
     pub head: Duration,
     /// How long a connection may be open without a request.
     pub idle: Duration,
@@ -88,7 +88,7 @@ pub async fn serve(
     let slots = ConnectionSlots::new(bounds.connections_max);
     let shared = Arc::new(ListenerState {
         acceptor: TlsAcceptor::from(server.config.tls.clone()),
-        http1: http1(&bounds),
+        http1: http1(),
         http2: http2(),
         server: server.clone(),
         bounds,
@@ -122,9 +122,9 @@ pub async fn serve(
     }
 }
 
-fn http1(bounds: &ConnectionLimits) -> http1::Builder {
+fn http1() -> http1::Builder {
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(bounds.head);
+    builder.header_read_timeout(None);
     builder
 }
 
@@ -172,8 +172,9 @@ impl ListenerState {
                 if let Some(unread) = unread {
                     unread.settle(&mut response).await;
                 }
-                if response.extensions().get::<LongRunningResponse>().is_some() {
-                    running.be_patient(response.status() == StatusCode::SWITCHING_PROTOCOLS);
+                let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+                if is_upgrade || response.extensions().get::<LongRunningResponse>().is_some() {
+                    running.be_patient(is_upgrade);
                 }
                 let is_whole = response.body().as_full().is_some();
                 Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, is_whole, running)))
@@ -184,6 +185,7 @@ impl ListenerState {
             let connection = pin!(self.http2.serve_connection(TokioIo::new(stream), service));
             self.drive(connection, http2::Connection::graceful_shutdown, activity, &peer).await
         } else {
+            let stream = HeadTimeoutStream::new(stream, activity.clone(), self.bounds.head);
             let connection = pin!(self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades());
             self.drive(connection, http1::UpgradeableConnection::graceful_shutdown, activity, &peer).await
         };

@@ -23,6 +23,7 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// The state of one connection.
 pub struct ConnectionActivity {
     opened: Instant,
+    begun: AtomicU64,
     /// Unfinished responses.
     running: AtomicUsize,
     /// When the last of them ended, in milliseconds after the connection was opened.
@@ -64,6 +65,7 @@ impl ConnectionActivity {
     pub fn new(limit: Duration) -> Arc<Self> {
         Arc::new(Self {
             opened: Instant::now(),
+            begun: AtomicU64::new(0),
             running: AtomicUsize::new(0),
             quiet_since: AtomicU64::new(0),
             quiet: Notify::new(),
@@ -77,6 +79,7 @@ impl ConnectionActivity {
 
     /// Counts a running request; it ends when the response is dropped.
     pub fn begin(self: &Arc<Self>) -> RunningRequest {
+        self.begun.fetch_add(1, Ordering::AcqRel);
         self.running.fetch_add(1, Ordering::AcqRel);
         RunningRequest { activity: self.clone(), patient: false }
     }
@@ -85,6 +88,15 @@ impl ConnectionActivity {
     pub fn quiet_since(&self) -> Option<Instant> {
         let since = self.opened + Duration::from_millis(self.quiet_since.load(Ordering::Acquire));
         (self.running.load(Ordering::Acquire) == 0).then_some(since)
+    }
+
+    pub(super) fn requests_begun(&self) -> u64 {
+        self.begun.load(Ordering::Acquire)
+    }
+
+    /// Whether the next bytes belong to a new request, and not to a body or another protocol.
+    pub(super) fn is_between_requests(&self) -> bool {
+        self.running.load(Ordering::Acquire) == 0 && !self.is_patient()
     }
 
     fn is_patient(&self) -> bool {

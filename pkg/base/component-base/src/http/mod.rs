@@ -2,6 +2,7 @@
 
 mod activity;
 mod client;
+mod head;
 mod server;
 mod slots;
 mod stream;
@@ -10,6 +11,7 @@ use http::{Method, Request, Version};
 
 pub use activity::{BoxError, ConnectionActivity, RunningRequest, TrackedBody, WriteTimeoutSocket};
 pub use client::{Client, ClientConnection, handshake_http1, handshake_http2, open_http1};
+pub use head::HeadTimeoutStream;
 pub use server::{Handler, ServedConnection, ServerSettings, serve, serve_all, serve_with_upgrades, server_settings};
 pub use slots::{ConnectionSlot, ConnectionSlots};
 pub use stream::{Body, BoxStream, ByteStream, body, full_body};
