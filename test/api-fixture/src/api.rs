@@ -75,6 +75,14 @@ impl Api {
 
     /// A server on this store that has not started.
     pub fn on(storage: storage::Storage, dir: Arc<TempDir>, versions: &[String]) -> Self {
+        // The search for an RSA key would take longer than most tests.
+        std::fs::create_dir_all(dir.path().join("tls")).unwrap();
+        let service_key = dir.path().join("tls/service.key");
+        if !service_key.exists() {
+            let key = pki::KeyPair::generate().unwrap().to_pem();
+            component_base::durable::write_private(&service_key, key.as_bytes()).unwrap();
+        }
+
         let pki = Pki::load_or_create(
             &dir.path().join("tls"),
             &PkiOptions { hostnames: vec!["localhost".to_owned()], ips: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] },

@@ -12,7 +12,7 @@ use crate::authority::{CertificateAuthority, Leaf, Sans, name_in_unit, not_after
 use crate::csr::sans_of;
 use crate::error::Error;
 use crate::file::{read_private, remove};
-use crate::key::KeyPair;
+use crate::key::{Algorithm, KeyPair};
 use crate::key_set::{CaRole, KeySet, SERVICE};
 use crate::usage::{self, CertificateUsage, RENEW_BEFORE};
 
@@ -32,7 +32,7 @@ pub(crate) fn load_or_create(dir: &Path) -> Result<KeySet, Error> {
     for name in CaRole::ALL.map(CaRole::name) {
         load_or_create_ca(dir, name, &format!("coracle-{name}"))?;
     }
-    load_or_create_key(&dir.join(SERVICE), None, REMEDY_SERVICE)?;
+    load_or_create_key(&dir.join(SERVICE), None, REMEDY_SERVICE, Algorithm::Rs256)?;
     read(dir)
 }
 
@@ -78,7 +78,7 @@ fn load_or_create_ca(dir: &Path, file: &str, common_name: &str) -> Result<Certif
     let cert_path = dir.join(format!("{file}.crt"));
     let key_path = dir.join(format!("{file}.key"));
     let cert = read_private(&cert_path)?;
-    let key = load_or_create_key(&key_path, cert.is_some().then_some(&cert_path), REMEDY_CA)?;
+    let key = load_or_create_key(&key_path, cert.is_some().then_some(&cert_path), REMEDY_CA, Algorithm::Es256)?;
     let Some(cert) = cert else {
         let authority = CertificateAuthority::with_key(common_name, key)?;
         write_private(&cert_path, authority.cert_pem().as_bytes())?;
@@ -101,7 +101,12 @@ fn load_or_create_ca(dir: &Path, file: &str, common_name: &str) -> Result<Certif
 }
 
 /// Loads a key, or creates one. If `cert` exists, its missing key is an error, since a new key would not match.
-fn load_or_create_key(path: &Path, cert: Option<&PathBuf>, remedy: &'static str) -> Result<KeyPair, Error> {
+fn load_or_create_key(
+    path: &Path,
+    cert: Option<&PathBuf>,
+    remedy: &'static str,
+    algorithm: Algorithm,
+) -> Result<KeyPair, Error> {
     match (read_private(path)?, cert) {
         (Some(pem), _) => KeyPair::from_pem(&pem).map_err(|error| Error::Unreadable {
             path: path.to_owned(),
@@ -111,7 +116,7 @@ fn load_or_create_key(path: &Path, cert: Option<&PathBuf>, remedy: &'static str)
         }),
         (None, Some(cert)) => Err(Error::KeyMissing { cert: cert.clone(), key: path.to_owned(), remedy }),
         (None, None) => {
-            let key = KeyPair::generate()?;
+            let key = KeyPair::generate_for(algorithm)?;
             write_private(path, key.to_pem().as_bytes())?;
             Ok(key)
         }
@@ -125,7 +130,7 @@ pub(crate) fn kept_leaf(dir: &Path, ca: &CertificateAuthority, wanted: &WantedCe
     let cert_path = dir.join(format!("{file}.crt"));
     let key_path = dir.join(format!("{file}.key"));
     let existing = read_private(&cert_path)?;
-    let key = load_or_create_key(&key_path, existing.is_some().then_some(&cert_path), REMEDY_LEAF)?;
+    let key = load_or_create_key(&key_path, existing.is_some().then_some(&cert_path), REMEDY_LEAF, Algorithm::Es256)?;
     if let Some(pem) = existing {
         let cert = CertificateDer::from_pem_slice(&pem).map_err(|error| Error::Unreadable {
             path: cert_path.clone(),

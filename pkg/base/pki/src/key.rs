@@ -1,4 +1,4 @@
-//! Key pairs on ring: ECDSA P-256, which Coracle creates, and RSA, which it only accepts.
+//! Key pairs on ring: ECDSA P-256 for certificates, and RSA for tokens, because some verifiers take nothing else.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use ring::signature::{
     ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _, RSA_PKCS1_SHA256,
     RsaKeyPair,
 };
+use rsa::pkcs8::EncodePrivateKey as _;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
@@ -91,11 +92,23 @@ const RSA_ALGORITHM: &[u8] =
 /// prime256v1 as field 0 of a SEC1 key.
 const SEC1_CURVE: &[u8] = &[0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 
+const RSA_BITS: usize = 2048;
+
 impl KeyPair {
     /// Creates an ECDSA P-256 key.
     pub fn generate() -> Result<Self, Error> {
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())?;
         Self::from_pkcs8(pkcs8.as_ref())
+    }
+
+    /// Creates a key for `algorithm`. An RSA key has 2048 bits, as with kubeadm, and takes a fraction of a second.
+    pub fn generate_for(algorithm: Algorithm) -> Result<Self, Error> {
+        if algorithm == Algorithm::Es256 {
+            return Self::generate();
+        }
+
+        let key = rsa::PrivateKey::new(&mut getrandom::SysRng, RSA_BITS).ok().and_then(|key| key.to_pkcs8_der().ok());
+        Self::from_pkcs8(key.ok_or(Error::Key("cannot create an RSA key"))?.as_bytes())
     }
 
     /// Loads a PKCS#8 key: ECDSA P-256, or RSA with at least 2048 bits.

@@ -307,8 +307,10 @@ impl KeySet {
         Ok(())
     }
 
+    /// The new key is of the kind of the present one, which outside verifiers are set up for.
     pub fn prepare_service_key(&mut self) -> Result<(), Error> {
-        self.put(NEXT_SERVICE, KeyPair::generate()?.to_pem());
+        let algorithm = KeyPair::from_pem(self.text(SERVICE).as_bytes())?.algorithm();
+        self.put(NEXT_SERVICE, KeyPair::generate_for(algorithm)?.to_pem());
         Ok(())
     }
 

@@ -375,6 +375,27 @@ mod tests {
     }
 
     #[test]
+    fn a_new_cluster_signs_tokens_with_rsa_and_a_rotation_keeps_the_kind_of_key() {
+        for (earlier_key, algorithm) in
+            [(None, crate::Algorithm::Rs256), (KeyPair::generate().ok(), crate::Algorithm::Es256)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            if let Some(key) = earlier_key {
+                component_base::durable::write_private(&dir.path().join("service.key"), key.to_pem().as_bytes())
+                    .unwrap();
+            }
+
+            let mut keys = Pki::load_or_create(dir.path(), &options("a")).unwrap().keys();
+            keys.prepare_service_key().unwrap();
+            keys.switch_service_key().unwrap();
+
+            let (signing, previous) = keys.service_keys().unwrap();
+            assert_eq!([signing.algorithm(), previous[0].algorithm()], [algorithm; 2]);
+            assert_ne!(signing.public_key(), previous[0].public_key());
+        }
+    }
+
+    #[test]
     fn another_server_has_the_same_authorities() {
         let root = tempfile::tempdir().unwrap();
         let first = root.path().join("a");
