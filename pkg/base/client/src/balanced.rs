@@ -55,7 +55,7 @@ pub struct ServerBalancer {
 impl ServerBalancer {
     /// `tls` must trust the cluster's servers; it also has the client's own identity.
     pub fn new(servers: ServerList, tls: rustls::ClientConfig) -> Self {
-        let transport = transport(tls, FailoverConnector(servers.clone()), PING_AFTER, HttpVersions::All);
+        let transport = transport(tls, None, FailoverConnector(servers.clone()), PING_AFTER, HttpVersions::All);
         Self { servers, transport }
     }
 

@@ -17,8 +17,9 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::{Body, ConfigExt as _};
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
+use pki::ServerTrust;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use secrecy::ExposeSecret as _;
 use tower::{BoxError, Service, ServiceBuilder};
 
@@ -59,6 +60,8 @@ pub enum Error {
     HalfIdentity,
     #[error("kubeconfig: certificate-authority has no usable certificate")]
     NoAuthority,
+    #[error("kubeconfig: tls-server-name must be a host name or an IP address")]
+    ServerName,
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
     #[error("kubeconfig: {0}")]
@@ -125,7 +128,9 @@ fn client_of(config: &Config, agent: &str, versions: HttpVersions) -> Result<Cli
     http.set_nodelay(true);
     http.set_connect_timeout(Some(CONNECT_TIMEOUT));
     let connector = tower::service_fn(move |url| proxy::connect(http.clone(), url));
-    let transport = transport(tls_config(config)?, connector, KEEP_ALIVE, versions);
+    let name = config.tls_server_name.clone().filter(|name| !name.is_empty());
+    let name = name.map(ServerName::try_from).transpose().map_err(|_| Error::ServerName)?;
+    let transport = transport(tls_config(config)?, name, connector, KEEP_ALIVE, versions);
 
     let auth = |e| Error::Auth(Box::new(e));
     let agent = HeaderValue::from_str(agent).unwrap_or(HeaderValue::from_static("coracle"));
@@ -152,6 +157,7 @@ pub(crate) enum HttpVersions {
 /// connection after `keep_alive` of silence, and closes it if the probe gets no answer for as long again.
 pub(crate) fn transport<C>(
     tls: rustls::ClientConfig,
+    server_name: Option<ServerName<'static>>,
     connector: C,
     keep_alive: Duration,
     versions: HttpVersions,
@@ -162,7 +168,10 @@ where
     C::Future: Send + 'static,
     C::Error: Into<BoxError>,
 {
-    let builder = hyper_rustls::HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    let mut builder = hyper_rustls::HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    if let Some(name) = server_name {
+        builder = builder.with_server_name_resolver(hyper_rustls::FixedServerNameResolver::new(name));
+    }
     let https = match versions {
         HttpVersions::All => builder.enable_all_versions().wrap_connector(connector),
         HttpVersions::Http1 => builder.enable_http1().wrap_connector(connector),
@@ -192,17 +201,22 @@ where
     reporting_client(service, default_namespace)
 }
 
-fn tls_config(config: &Config) -> Result<rustls::ClientConfig, Error> {
-    let provider = pki::tls::provider();
-    let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let mut roots = rustls::RootCertStore::empty();
-    let authorities = config.root_cert.iter().flatten().map(|der| CertificateDer::from(der.clone()));
-    let (added, _) = roots.add_parsable_certificates(authorities);
-    let plain = config.cluster_url.scheme_str() == Some("http");
-    if added == 0 && !plain {
+fn trust_of(config: &Config) -> Result<ServerTrust, Error> {
+    let Some(certs) = &config.root_cert else {
+        return Ok(if config.accept_invalid_certs { ServerTrust::Anyone } else { ServerTrust::MACHINE });
+    };
+    if certs.is_empty() && config.cluster_url.scheme_str() != Some("http") {
         return Err(Error::NoAuthority);
     }
-    let builder = builder.with_root_certificates(roots);
+    if config.accept_invalid_certs {
+        tracing::warn!("kubeconfig: insecure-skip-tls-verify has no effect beside certificate-authority; remove one");
+    }
+
+    Ok(ServerTrust::Authorities(certs.iter().flat_map(|der| pki::to_pem("CERTIFICATE", der).into_bytes()).collect()))
+}
+
+fn tls_config(config: &Config) -> Result<rustls::ClientConfig, Error> {
+    let builder = trust_of(config)?.client().map_err(|_| Error::NoAuthority)?;
     match identity(&config.auth_info)? {
         Some((chain, key)) => Ok(builder.with_client_auth_cert(chain, key)?),
         None => Ok(builder.with_no_client_auth()),
@@ -241,6 +255,23 @@ fn inline_or_file(field: &'static str, inline: Option<&str>, file: Option<&str>)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn servers_are_trusted_as_kubectl_does() {
+        let authority = pki::CertificateAuthority::generate("office").expect("a CA");
+        let trust = |root_cert, accept_invalid_certs| {
+            let mut config = Config::new(http::Uri::from_static("https://auth.example.com"));
+            (config.root_cert, config.accept_invalid_certs) = (root_cert, accept_invalid_certs);
+            trust_of(&config).ok()
+        };
+        assert_eq!(trust(None, false), Some(ServerTrust::MACHINE));
+        assert_eq!(trust(None, true), Some(ServerTrust::Anyone));
+        assert_eq!(trust(Some(Vec::new()), false), None, "a file without a certificate is a mistake");
+
+        let pinned = Some(ServerTrust::Authorities(authority.cert_pem().into_bytes()));
+        assert_eq!(trust(Some(vec![authority.cert().to_vec()]), false), pinned);
+        assert_eq!(trust(Some(vec![authority.cert().to_vec()]), true), pinned);
+    }
 
     #[test]
     fn the_authority_of_the_current_context_may_be_a_file() {

@@ -36,6 +36,8 @@ pub enum Error {
     Key(&'static str),
     #[error("certificate: {0}")]
     Certificate(String),
+    #[error("unable to load root certificates: unable to parse bytes as PEM block")]
+    Bundle,
     #[error("cannot use the certificate for TLS: {0}")]
     Tls(#[from] rustls::Error),
     #[error("join token: {0}")]

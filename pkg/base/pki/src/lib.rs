@@ -10,6 +10,7 @@
 
 pub mod any_certificate;
 mod authority;
+mod bundle;
 mod csr;
 mod directory;
 mod error;
@@ -27,6 +28,7 @@ mod secrets;
 mod store;
 pub mod tls;
 mod token;
+mod trust;
 mod usage;
 mod verify;
 
@@ -44,5 +46,6 @@ pub use secrets::{SecretKey, SecretKeys};
 pub use store::{Pki, PkiOptions};
 pub use tls::TlsIdentity;
 pub use token::{JoinToken, join_token, random_bootstrap, random_secret, split_bootstrap};
+pub use trust::ServerTrust;
 pub use usage::{CertificateProfile, CertificateUsage};
 pub use verify::{ClientSubject, ClientVerifier};

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use rustls::client::WebPkiServerVerifier;
+use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
-use rustls::{CertificateError, RootCertStore};
+
+use crate::bundle::CaBundle;
 
 /// The places that the tools of Debian, Red Hat, SUSE and Alpine rewrite.
 const USUAL_PLACES: [&str; 5] = [
@@ -31,39 +32,35 @@ pub fn machine_roots_version() -> String {
 
 #[derive(Debug)]
 pub(crate) struct MachineRoots {
-    further: RootCertStore,
-    /// The verifier, with the version of the files that it was made from.
-    loaded: ArcSwapOption<(String, Arc<WebPkiServerVerifier>)>,
+    further: Vec<CertificateDer<'static>>,
+    /// The bundle, with the version of the files that it was made from.
+    loaded: ArcSwapOption<(String, Arc<CaBundle>)>,
 }
 
 impl MachineRoots {
-    pub fn with(further: RootCertStore) -> Self {
+    pub fn with(further: Vec<CertificateDer<'static>>) -> Self {
         Self { further, loaded: ArcSwapOption::empty() }
     }
 
-    pub fn verifier(&self) -> Result<Arc<WebPkiServerVerifier>, CertificateError> {
-        self.verifier_at(machine_roots_version(), || rustls_native_certs::load_native_certs().certs)
+    pub fn bundle(&self) -> Result<Arc<CaBundle>, CertificateError> {
+        self.bundle_at(machine_roots_version(), || rustls_native_certs::load_native_certs().certs)
     }
 
-    fn verifier_at(
+    fn bundle_at(
         &self,
         version: String,
         read: impl FnOnce() -> Vec<CertificateDer<'static>>,
-    ) -> Result<Arc<WebPkiServerVerifier>, CertificateError> {
-        if let Some((known, verifier)) = self.loaded.load().as_deref()
+    ) -> Result<Arc<CaBundle>, CertificateError> {
+        if let Some((known, bundle)) = self.loaded.load().as_deref()
             && *known == version
         {
-            return Ok(verifier.clone());
+            return Ok(bundle.clone());
         }
 
-        let mut roots = self.further.clone();
-        roots.add_parsable_certificates(read());
-        let provider = crate::provider::provider();
-        // This fails only if there is no CA at all.
-        let built = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        let verifier = built.map_err(|_| CertificateError::UnknownIssuer)?;
-        self.loaded.store(Some(Arc::new((version, verifier.clone()))));
-        Ok(verifier)
+        let certs = self.further.iter().cloned().chain(read()).collect();
+        let bundle = Arc::new(CaBundle::new(certs).map_err(|_| CertificateError::UnknownIssuer)?);
+        self.loaded.store(Some(Arc::new((version, bundle.clone()))));
+        Ok(bundle)
     }
 }
 
@@ -74,10 +71,10 @@ mod tests {
     #[test]
     fn the_files_are_read_again_only_after_a_change() {
         let pem = crate::CertificateAuthority::generate("office").unwrap().cert_pem();
-        let roots = MachineRoots::with(RootCertStore::empty());
-        assert!(roots.verifier_at("empty".into(), Vec::new).is_err());
-        assert!(roots.verifier_at("added".into(), || crate::tls::certs_from_pem(pem.as_bytes()).unwrap()).is_ok());
-        assert!(roots.verifier_at("added".into(), Vec::new).is_ok());
-        assert!(roots.verifier_at("removed".into(), Vec::new).is_err());
+        let roots = MachineRoots::with(Vec::new());
+        assert!(roots.bundle_at("empty".into(), Vec::new).is_err());
+        assert!(roots.bundle_at("added".into(), || crate::tls::certs_from_pem(pem.as_bytes()).unwrap()).is_ok());
+        assert!(roots.bundle_at("added".into(), Vec::new).is_ok());
+        assert!(roots.bundle_at("removed".into(), Vec::new).is_err());
     }
 }

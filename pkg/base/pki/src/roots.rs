@@ -11,6 +11,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 use tokio::sync::watch;
 
+use crate::bundle::CaBundle;
 use crate::error::Error;
 use crate::file::certificates_pem;
 use crate::machine_roots::MachineRoots;
@@ -137,6 +138,7 @@ impl ClientCertVerifier for ClientCertPolicy {
 #[derive(Debug)]
 pub(crate) enum ServerCertPolicy {
     Cluster(Roots),
+    Bundle(CaBundle),
     Machine(MachineRoots),
     /// The server only needs the key of its certificate.
     Unverified,
@@ -153,7 +155,8 @@ impl ServerCertVerifier for ServerCertPolicy {
     ) -> Result<ServerCertVerified, rustls::Error> {
         match self {
             Self::Cluster(roots) => roots.current().servers.verify_server_cert(cert, intermediates, name, ocsp, now),
-            Self::Machine(roots) => roots.verifier()?.verify_server_cert(cert, intermediates, name, ocsp, now),
+            Self::Bundle(bundle) => bundle.verify(cert, intermediates, name, now),
+            Self::Machine(roots) => roots.bundle()?.verify(cert, intermediates, name, now),
             Self::Unverified => Ok(ServerCertVerified::assertion()),
         }
     }

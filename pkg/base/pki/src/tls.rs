@@ -14,7 +14,6 @@ use rustls::{ClientConfig, ConfigBuilder, ServerConfig, SignatureScheme};
 
 use crate::authority::Leaf;
 use crate::error::Error;
-use crate::machine_roots::MachineRoots;
 pub use crate::provider::{install_provider, provider};
 use crate::roots::{ClientCertPolicy, Roots, ServerCertPolicy};
 
@@ -110,7 +109,7 @@ pub fn client_config(server_cas: Roots, identity: Option<&TlsIdentity>) -> Resul
     Ok(config)
 }
 
-fn client_builder(servers: ServerCertPolicy) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
+pub(crate) fn client_builder(servers: ServerCertPolicy) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(servers)))
@@ -120,11 +119,6 @@ fn client_builder(servers: ServerCertPolicy) -> Result<ConfigBuilder<ClientConfi
 /// with the hash in a join token, and for benchmarks.
 pub fn unverified_client() -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
     client_builder(ServerCertPolicy::Unverified)
-}
-
-/// For servers outside the cluster. It trusts the present CAs of this machine, and the `further` ones.
-pub fn outside_client(further: rustls::RootCertStore) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
-    client_builder(ServerCertPolicy::Machine(MachineRoots::with(further)))
 }
 
 /// For servers that connect to each other. Each side requires a certificate of `cas` from the other.

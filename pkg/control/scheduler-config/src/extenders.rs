@@ -53,7 +53,7 @@ pub fn read(configuration: &mut ConfigFields<'_>) -> (Vec<ExtenderConfig>, Vec<S
 
 fn read_one(fields: &mut ConfigFields<'_>, unchecked: &mut Vec<String>) -> Option<ExtenderConfig> {
     let url = fields.required("urlPrefix").trim_end_matches('/');
-    let is_https = check_url(fields, url);
+    check_url(fields, url);
     let mut verb = |name| fields.text(name).unwrap_or_default().trim_start_matches('/').to_owned();
     let [filter_verb, prioritize_verb, preempt_verb, bind_verb] =
         [verb("filterVerb"), verb("prioritizeVerb"), verb("preemptVerb"), verb("bindVerb")];
@@ -87,12 +87,12 @@ fn read_one(fields: &mut ConfigFields<'_>, unchecked: &mut Vec<String>) -> Optio
         is_node_cache_capable: fields.flag("nodeCacheCapable").unwrap_or(false),
         managed_resources,
         is_ignorable: fields.flag("ignorable").unwrap_or(false),
-        tls: ExtenderTls::read(fields, is_https)?,
+        tls: ExtenderTls::read(fields)?,
     })
 }
 
-/// Whether the URL uses HTTPS. `enableHTTPS` must agree.
-fn check_url(fields: &mut ConfigFields<'_>, url: &str) -> bool {
+/// `enableHTTPS` must agree with the URL.
+fn check_url(fields: &mut ConfigFields<'_>, url: &str) {
     let parsed: Option<Uri> = url.parse().ok();
     let scheme = parsed.as_ref().filter(|uri| uri.host().is_some()).and_then(Uri::scheme_str);
     if !url.is_empty() && !matches!(scheme, Some("http" | "https")) {
@@ -105,5 +105,4 @@ fn check_url(fields: &mut ConfigFields<'_>, url: &str) -> bool {
     if fields.flag("enableHTTPS") == Some(true) && scheme == Some("http") {
         fields.fault(Error::invalid(&fields.path("enableHTTPS"), true, "urlPrefix must start with https://"));
     }
-    scheme == Some("https")
 }

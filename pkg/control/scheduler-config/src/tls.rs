@@ -1,15 +1,13 @@
 //! How the scheduler and an extender identify themselves to each other.
 
-use std::sync::Arc;
-
 use apimachinery::field::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pki::tls::{certs_from_pem, outside_client, provider, unverified_client};
-use rustls::client::WantsClientCert;
+use pki::ServerTrust;
+use pki::tls::certs_from_pem;
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
 use super::fields::ConfigFields;
 
@@ -20,15 +18,13 @@ pub struct ExtenderTls {
     pub server_name: Option<ServerName<'static>>,
 }
 
-type Builder = ConfigBuilder<ClientConfig, WantsClientCert>;
-
 impl ExtenderTls {
     /// Reads the field `tlsConfig` of an extender, with the files that it names. `None` after a fault.
-    pub fn read(extender: &mut ConfigFields<'_>, is_https: bool) -> Option<Self> {
+    pub fn read(extender: &mut ConfigFields<'_>) -> Option<Self> {
         let path = extender.path("tlsConfig");
         let given =
             extender.object("tlsConfig").map(|mut fields| ExtenderTlsConfig::read(&mut fields)).unwrap_or_default();
-        match given.config(is_https) {
+        match given.config() {
             Ok(config) => Some(Self { config, server_name: given.server_name }),
             Err(fault) => {
                 extender.fault(Error::forbidden(&path, fault));
@@ -64,16 +60,16 @@ impl ExtenderTlsConfig {
         }
     }
 
-    fn config(&self, is_https: bool) -> Result<ClientConfig, String> {
-        let builder = match (self.is_insecure, &self.authorities) {
+    fn config(&self) -> Result<ClientConfig, String> {
+        let trust = match (self.is_insecure, &self.authorities) {
             (true, Some(_)) => {
                 return Err("insecure has no effect on trusted certificates; remove one of them".to_owned());
             }
-            (true, None) => unverified_client().map_err(|error| error.to_string())?,
-            (false, Some(pem)) => trusting(of_bundle(pem)?)?,
-            (false, None) if is_https => outside_client(RootCertStore::empty()).map_err(|error| error.to_string())?,
-            (false, None) => trusting(RootCertStore::empty())?,
+            (true, None) => ServerTrust::Anyone,
+            (false, Some(pem)) if pem.is_empty() => return Err("the file of CAs is empty".to_owned()),
+            (false, pem) => ServerTrust::Authorities(pem.clone().unwrap_or_default()),
         };
+        let builder = trust.client().map_err(|error| error.to_string())?;
         match (&self.chain, &self.key) {
             (None, None) => Ok(builder.with_no_client_auth()),
             (Some(chain), Some(key)) => {
@@ -102,18 +98,4 @@ fn read_pem(fields: &mut ConfigFields<'_>, data: &'static str, file: &'static st
         fields.fault(Error::invalid(&fields.path(file), path, error.to_string()));
     }
     read.ok()
-}
-
-fn of_bundle(pem: &[u8]) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    for authority in certs_from_pem(pem).map_err(|error| error.to_string())? {
-        roots.add(authority).map_err(|error| error.to_string())?;
-    }
-    Ok(roots)
-}
-
-fn trusting(roots: RootCertStore) -> Result<Builder, String> {
-    let builder = ClientConfig::builder_with_provider(provider());
-    let builder = builder.with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12]);
-    Ok(builder.map_err(|error| error.to_string())?.with_root_certificates(Arc::new(roots)))
 }

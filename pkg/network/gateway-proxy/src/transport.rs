@@ -59,7 +59,7 @@ impl BackendTransport {
             return Ok(client);
         }
 
-        let tls = pki::tls::outside_client(rustls::RootCertStore::empty())?.with_no_client_auth();
+        let tls = pki::ServerTrust::MACHINE.client()?.with_no_client_auth();
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
         let mut settings = legacy::Client::builder(TokioExecutor::new());
         settings.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_LIMIT).http1_title_case_headers(true);

@@ -51,16 +51,12 @@ fn dial(url: http::Uri) -> BoxFuture<'static, Result<TokioIo<TcpStream>, BoxErro
 impl S3Transport {
     /// Trusts the system's authorities and those in `authority`, or, unless it `verifies`, everybody.
     pub fn new(authority: Option<&[u8]>, verifies: bool) -> Result<Self, BoxError> {
-        let tls = if verifies {
-            let mut roots = rustls::RootCertStore::empty();
-            let given = authority.map(pki::tls::certs_from_pem).transpose()?.unwrap_or_default();
-            if roots.add_parsable_certificates(given).0 == 0 && authority.is_some() {
-                return Err("the file of the endpoint's CA has no certificate".into());
-            }
-            pki::tls::outside_client(roots)?
-        } else {
-            pki::tls::unverified_client()?
+        let trust = match authority {
+            _ if !verifies => pki::ServerTrust::Anyone,
+            Some(pem) => pki::ServerTrust::MachineAnd(pem.to_vec()),
+            None => pki::ServerTrust::MACHINE,
         };
+        let tls = trust.client().map_err(|_| "the file of the endpoint's CA has no certificate")?;
         let connector = hyper_rustls::HttpsConnectorBuilder::new()
             .with_tls_config(tls.with_no_client_auth())
             .https_or_http()

@@ -28,7 +28,7 @@ use crate::http::body::BoxError;
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("{0}")]
-    Trust(trust::TrustError),
+    Trust(pki::Error),
     #[error("{0}")]
     Proxy(io::Error),
     #[error("dial tcp: lookup {0}: no such host")]

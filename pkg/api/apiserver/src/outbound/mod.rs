@@ -27,13 +27,12 @@ use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use registry::Registry;
-use trust::TrustError;
 
 pub use component_base::http::Client;
 pub use conversion::ConversionWebhookClient;
 pub use kubelets::KubeletDialer;
+pub use pki::ServerTrust;
 pub use place::{HttpsDestination, webhook_path};
-pub use trust::ServerTrust;
 
 /// The number of cached clients. A cluster has a few dozen.
 const CLIENTS_MAX: usize = 512;
@@ -91,8 +90,11 @@ impl OutboundClient {
         place: &HttpsDestination,
         trust: &ServerTrust,
         protocols: &[&[u8]],
-    ) -> Result<OutboundConnector, TrustError> {
-        let mut tls = trust.config(self.identity.get())?;
+    ) -> Result<OutboundConnector, pki::Error> {
+        let mut tls = match self.identity.get() {
+            Some(identity) => trust.client()?.with_client_cert_resolver(Arc::new(identity.clone())),
+            None => trust.client()?.with_no_client_auth(),
+        };
         tls.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Ok(OutboundConnector::new(self.service_dialer.clone(), place.clone(), Arc::new(tls)))
     }
@@ -102,7 +104,7 @@ impl OutboundClient {
     /// # Errors
     ///
     /// Reports an invalid `trust`.
-    pub(crate) fn client(&self, place: &HttpsDestination, trust: &ServerTrust) -> Result<Client, TrustError> {
+    pub(crate) fn client(&self, place: &HttpsDestination, trust: &ServerTrust) -> Result<Client, pki::Error> {
         let key = (place.clone(), trust.clone());
         if let Some(client) = self.clients.lock().get(&key) {
             return Ok(client.clone());
