@@ -37,6 +37,11 @@ fn existing_runtime(options: &NodeOptions, endpoint: &str) -> anyhow::Result<Run
         );
     }
 
+    if let Some(runtime) = &options.containerd.default_runtime
+        && client::should_log("unused default runtime")
+    {
+        tracing::info!(runtime, "the default runtime has no effect with --container-runtime-endpoint");
+    }
     if !options.containerd.registries().is_ok_and(|registries| registries.in_use().is_empty())
         && client::should_log("unused registries.yaml")
     {

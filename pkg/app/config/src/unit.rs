@@ -76,7 +76,7 @@ fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(UnitOrigin, ServiceInvocation
 }
 
 /// The pairs `KEY=VALUE` of a unit or an environment file. A backslash continues a line.
-fn assignments(text: &str, joint: &str) -> Vec<(String, String)> {
+pub fn assignments(text: &str, joint: &str) -> Vec<(String, String)> {
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])).collect();
     let pair = |line: &str| line.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
     lines.join("\n").replace("\\\n", joint).lines().filter_map(pair).collect()

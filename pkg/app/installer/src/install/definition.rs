@@ -154,9 +154,8 @@ fn quoted(manager: ServiceManager, flag: &str) -> String {
 }
 
 fn exec_start(unit: &str) -> String {
-    let lines = Vec::from_iter(unit.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])));
-    let joined = lines.join("\n").replace("\\\n", " ");
-    joined.lines().filter_map(|line| line.strip_prefix("ExecStart=")).next_back().unwrap_or_default().to_owned()
+    let last = config::unit::assignments(unit, " ").into_iter().rfind(|(key, _)| key == "ExecStart");
+    last.map(|(_, command)| command).unwrap_or_default()
 }
 
 fn quoted_words(line: &str) -> Vec<String> {
