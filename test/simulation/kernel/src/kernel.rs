@@ -135,6 +135,7 @@ impl Kernel {
         let mut outcome = match resumption {
             Resumption::Handle => self.handle(process, &call)?,
             Resumption::Answer(reply) => Outcome::Answer(reply),
+            Resumption::FileReady => self.end_wait(process, &call)?,
             Resumption::Interrupt(signal) => Outcome::Interrupt(signal),
             Resumption::Synced(scope) => {
                 self.machine(machine).unsynced.end_sync(scope);

@@ -33,6 +33,7 @@ pub(crate) enum Resumption {
     /// Nobody has looked at its call yet.
     Handle,
     Answer(Reply),
+    FileReady,
     Synced(SyncScope),
     Interrupt(Signal),
 }
@@ -51,7 +52,7 @@ impl Thread {
         let is_due = self.deadline.is_some_and(|deadline| deadline <= now);
         match self.wait {
             Wait::Turn(resumption) => Some(resumption),
-            Wait::Files(_) if is_file_ready => Some(Resumption::Answer(Reply::Real)),
+            Wait::Files(_) if is_file_ready => Some(Resumption::FileReady),
             _ if !is_due => None,
             Wait::Futex(_) => Some(Resumption::Answer(Reply::Error(Errno::TIMEDOUT))),
             Wait::Sync(scope) => Some(Resumption::Synced(scope)),

@@ -22,6 +22,25 @@ pub(crate) fn poll(files: &mut [pollfd], millis: i32) -> io::Result<bool> {
     Ok(checked(unsafe { libc::poll(files.as_mut_ptr(), files.len() as libc::nfds_t, millis) })? > 0)
 }
 
+/// `epoll_wait` without waiting.
+pub(crate) fn take_events(epoll: &impl AsRawFd, most: usize) -> io::Result<Vec<libc::epoll_event>> {
+    let mut events = Vec::with_capacity(most);
+    // SAFETY: the vector has room for `most`, and the kernel has written as many as it returns.
+    unsafe {
+        let count = checked(libc::epoll_wait(epoll.as_raw_fd(), events.as_mut_ptr(), most as i32, 0))?;
+        events.set_len(count as usize);
+    }
+    Ok(events)
+}
+
+/// An event as it lies in a process' memory.
+pub(crate) fn event_bytes(event: &libc::epoll_event) -> [u8; size_of::<libc::epoll_event>()] {
+    let mut bytes = [0; size_of::<libc::epoll_event>()];
+    bytes[..4].copy_from_slice(&{ event.events }.to_ne_bytes());
+    bytes[std::mem::offset_of!(libc::epoll_event, u64)..].copy_from_slice(&{ event.u64 }.to_ne_bytes());
+    bytes
+}
+
 pub(crate) fn thread_exists(process: i32, thread: i32) -> bool {
     // SAFETY: the signal 0 has no effect.
     unsafe { libc::syscall(libc::SYS_tgkill, process, thread, 0) == 0 }
@@ -54,12 +73,9 @@ impl ChangedFiles {
         const AT_ONCE: usize = 32;
         let mut keys = Vec::new();
         loop {
-            let mut events = [libc::epoll_event { events: 0, u64: 0 }; AT_ONCE];
-            // SAFETY: the array has the stated length.
-            let count =
-                checked(unsafe { libc::epoll_wait(self.0.as_raw_fd(), events.as_mut_ptr(), AT_ONCE as i32, 0) })?;
-            keys.extend(events[..count as usize].iter().map(|event| event.u64 as usize));
-            if (count as usize) < AT_ONCE {
+            let events = take_events(&self.0, AT_ONCE)?;
+            keys.extend(events.iter().map(|event| event.u64 as usize));
+            if events.len() < AT_ONCE {
                 keys.sort_unstable();
                 return Ok(keys);
             }

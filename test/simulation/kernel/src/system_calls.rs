@@ -5,6 +5,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
+use rand::seq::SliceRandom as _;
 use rand::{Rng as _, RngCore as _};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
@@ -112,6 +113,22 @@ impl Kernel {
             libc::SYS_kill => self.send_signal(process, call),
             _ => self.socket_call(process, call).map(Outcome::Answer),
         }
+    }
+
+    /// Ends a call whose files are ready.
+    pub(crate) fn end_wait(&mut self, process: i32, call: &Call) -> Result<Outcome> {
+        if ![EPOLL_WAIT, libc::SYS_epoll_pwait].contains(&call.number) {
+            return Ok(REAL);
+        }
+
+        // The real order does not repeat: two inotify files for one directory get an event in the order of the kernel's addresses.
+        let process = &self.processes[&process];
+        let mut events = sys::take_events(&process.file(call.int(0))?, call.int(2) as usize)?;
+        events.sort_unstable_by_key(|event| event.u64);
+        events.shuffle(&mut self.random);
+
+        process.write(call.arguments[1], &Vec::from_iter(events.iter().flat_map(sys::event_bytes)))?;
+        Ok(Outcome::Answer(Reply::Value(events.len() as i64)))
     }
 
     fn after(&self, time: Option<Duration>) -> Option<Duration> {
