@@ -126,9 +126,12 @@ impl Fake {
     }
 
     fn record(&self, call: &str, argument: &str) -> Result<()> {
-        let mut state = self.state.lock();
-        state.calls.push(format!("{call} {argument}").trim_end().to_owned());
-        match state.failures.get_mut(call) {
+        self.state.lock().calls.push(format!("{call} {argument}").trim_end().to_owned());
+        self.planted_failure(call)
+    }
+
+    fn planted_failure(&self, call: &str) -> Result<()> {
+        match self.state.lock().failures.get_mut(call) {
             Some(left) if *left > 0 => {
                 *left -= 1;
                 Err(Error::Rpc { code: tonic::Code::Unknown, message: format!("planted failure of {call}") })
@@ -362,6 +365,7 @@ impl RuntimeService for Fake {
     }
 
     async fn list_container_stats(&self) -> Result<Vec<v1::ContainerStats>> {
+        self.planted_failure("list_container_stats")?;
         let state = self.state.lock();
         let value = |value| Some(v1::UInt64Value { value });
         let running = state.containers.values().filter(|(_, s, _)| s.state() == v1::ContainerState::ContainerRunning);

@@ -6,9 +6,19 @@ use std::path::Path;
 const UNLIMITED: u64 = 1 << 62;
 const USAGE_FILES: [&str; 6] =
     ["cpu.stat", "cpuacct.usage", "memory.stat", "memory.current", "memory.usage_in_bytes", "memory.swap.current"];
+const LIMIT_FILES: [&str; 4] =
+    ["memory.max", "memory.limit_in_bytes", "memory.swap.max", "memory.memsw.limit_in_bytes"];
 /// Version 1 lacks these.
-const UNIFIED_FILES: [&str; 7] =
-    ["cpu.max", "cpu.weight", "memory.events", "memory.current", "memory.peak", "memory.max", "memory.swap.current"];
+const UNIFIED_FILES: [&str; 8] = [
+    "cpu.max",
+    "cpu.weight",
+    "memory.events",
+    "memory.current",
+    "memory.peak",
+    "memory.max",
+    "memory.swap.current",
+    "memory.swap.max",
+];
 
 /// A field is `None` if the kernel lacks it, or if the group has no such limit.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -32,6 +42,7 @@ pub struct CgroupCounters {
     pub cache: Option<u64>,
     pub mapped: Option<u64>,
     pub swap: Option<u64>,
+    pub swap_limit: Option<u64>,
     pub page_faults: Option<u64>,
     pub major_page_faults: Option<u64>,
     pub oom_kills: Option<u64>,
@@ -47,6 +58,8 @@ pub enum CounterSet {
     /// CPU time and memory.
     Usage,
     Processes,
+    /// Both of these, and the limits of memory and swap.
+    Summary,
     All,
 }
 
@@ -55,6 +68,7 @@ impl CounterSet {
         match self {
             Self::Usage => USAGE_FILES.contains(&file),
             Self::Processes => file == "cgroup.procs",
+            Self::Summary => Self::Usage.has(file) || Self::Processes.has(file) || LIMIT_FILES.contains(&file),
             Self::All => true,
         }
     }
@@ -84,6 +98,11 @@ impl CgroupCounters {
         let of_memory = |new, old| field(&memory, old).or_else(|| field(&memory, new));
         let usage = number("memory.current").or_else(|| number("memory.usage_in_bytes"));
         let inactive = of_memory("inactive_file", "total_inactive_file");
+        let limit = |file| number(file).filter(|limit| *limit < UNLIMITED);
+        let memory_limit = limit(if is_unified { "memory.max" } else { "memory.limit_in_bytes" });
+        // Version 1 limits the sum of memory and swap.
+        let swap_limit = limit("memory.swap.max")
+            .or_else(|| memory_limit.and_then(|memory| limit("memory.memsw.limit_in_bytes")?.checked_sub(memory)));
 
         Self {
             cpu_nanos: nanos("usage_usec").or_else(|| number("cpuacct.usage")),
@@ -98,14 +117,13 @@ impl CgroupCounters {
             memory: usage,
             working_set: usage.zip(inactive).map(|(usage, inactive)| usage.saturating_sub(inactive)),
             memory_peak: number("memory.peak").or_else(|| number("memory.max_usage_in_bytes")),
-            memory_limit: number("memory.max")
-                .or_else(|| number("memory.limit_in_bytes"))
-                .filter(|limit| *limit < UNLIMITED),
+            memory_limit,
             memory_limit_hits: field(&events, "max").or_else(|| number("memory.failcnt")),
             rss: of_memory("anon", "total_rss"),
             cache: of_memory("file", "total_cache"),
             mapped: of_memory("file_mapped", "total_mapped_file"),
             swap: number("memory.swap.current").or_else(|| field(&memory, "total_swap")),
+            swap_limit,
             page_faults: of_memory("pgfault", "total_pgfault"),
             major_page_faults: of_memory("pgmajfault", "total_pgmajfault"),
             oom_kills: field(&events, "oom_kill").or_else(|| field(&text("memory.oom_control"), "oom_kill")),
@@ -148,6 +166,7 @@ mod tests {
             ("memory/c/memory.stat", "inactive_file 0,total_cache 8,total_rss 9,total_swap 2,total_inactive_file 7"),
             ("memory/c/memory.usage_in_bytes", "17"),
             ("memory/c/memory.limit_in_bytes", "64"),
+            ("memory/c/memory.memsw.limit_in_bytes", "96"),
             ("memory/c/memory.oom_control", "oom_kill_disable 0,oom_kill 1"),
             ("pids/c/pids.current", "12"),
         ]);
@@ -159,14 +178,15 @@ mod tests {
             ("c/cgroup.procs", "5,6"),
             ("c/memory.stat", "anon 9,file 8,inactive_file 7"),
             ("c/memory.swap.current", "2"),
+            ("c/memory.swap.max", "32"),
             ("c/memory.current", "17"),
             ("c/memory.max", "64"),
             ("c/memory.events", "oom 4,oom_kill 1"),
             ("c/pids.current", "12"),
         ]);
         assert_eq!(old, new);
-        let found = [new.working_set, new.quota_micros, new.memory_limit, new.oom_kills, new.threads];
-        assert_eq!(found, [10, 50_000, 64, 1, 12].map(Some));
+        let found = [new.working_set, new.quota_micros, new.memory_limit, new.swap_limit, new.oom_kills, new.threads];
+        assert_eq!(found, [10, 50_000, 64, 32, 1, 12].map(Some));
     }
 
     #[test]

@@ -69,6 +69,11 @@ impl CgroupManager {
         }
     }
 
+    #[cfg(test)]
+    pub fn below(root: &Path) -> Self {
+        Self { root: root.to_owned(), version: CgroupVersion::V1, ..Self::detect(false) }
+    }
+
     pub fn version(&self) -> CgroupVersion {
         self.version
     }
@@ -368,8 +373,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let groups = ["cpu", "freezer", "systemd"].map(|name| root.path().join(name).join("kubepods/burstable/podu"));
         groups.iter().for_each(|group| fs::create_dir_all(group.join("container")).expect("folders"));
-        CgroupManager { root: root.path().to_owned(), version: CgroupVersion::V1, ..CgroupManager::detect(false) }
-            .remove_orphan("u");
+        CgroupManager::below(root.path()).remove_orphan("u");
         assert!(groups.iter().all(|group| !group.exists()));
     }
 

@@ -19,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::kubelet::Kubelet;
 use crate::logs::log_directory;
+use crate::pod_files::{self, is_on_disk};
 
 const RESOURCE: &str = "ephemeral-storage";
 /// Measuring many files is slow: after each round, pause for this many times its duration.
@@ -77,8 +78,8 @@ async fn layers(kubelet: &Arc<Kubelet>) -> HashMap<String, BTreeMap<String, u64>
 pub async fn files_of_pods(kubelet: &Kubelet, pods: Vec<Arc<Pod>>, counts_bytes: bool) -> HashMap<String, u64> {
     let directories = kubelet.directories().clone();
     let measure = move |pod: &Arc<Pod>| {
-        let volumes = pod.pod_spec().volumes.iter().flatten().filter(|volume| is_on_disk(volume));
-        let paths = volumes.filter_map(|volume| directories.own_volume(pod.uid(), volume)).chain([log_directory(pod)]);
+        let volumes = pod_files::volume_directories(&directories, pod, is_on_disk);
+        let paths = volumes.map(|(_, directory)| directory).chain([log_directory(pod)]);
         let sizes = paths.map(DirectorySize::of).map(|size| if counts_bytes { size.bytes } else { size.inodes });
         (pod.uid().to_owned(), sizes.sum::<u64>())
     };
@@ -141,11 +142,6 @@ impl StorageLimits {
     }
 }
 
-/// Whether an emptyDir uses disk space. The kernel enforces the size of those in memory.
-fn is_on_disk(volume: &Volume) -> bool {
-    volume.empty_dir.as_ref().is_some_and(|source| source.medium.as_deref().unwrap_or_default().is_empty())
-}
-
 /// Disk usage in bytes.
 #[derive(Clone, Debug, Default)]
 struct DiskUsage {
@@ -158,17 +154,11 @@ impl DiskUsage {
     /// Items without a limit of their own are measured only if they count towards the pod's total.
     fn measure(directories: &Directories, pod: &Pod, limits: &StorageLimits, layers: BTreeMap<String, u64>) -> Self {
         let whole = limits.pod.is_some();
-        let counts = |v: &&Volume| {
-            let of_the_api = v.config_map.is_some() || v.downward_api.is_some();
-            limits.volumes.contains_key(&v.name) || whole && (is_on_disk(v) || of_the_api)
-        };
-        let volumes = pod.pod_spec().volumes.iter().flatten().filter(counts);
-        let volumes = volumes
-            .filter_map(|v| Some((v.name.clone(), DirectorySize::of(directories.own_volume(pod.uid(), v)?).bytes)))
-            .collect();
-        let logs = log_directory(pod);
-        let containers = pod.all_containers().filter(|_| whole);
-        let logs = containers.map(|c| (c.name.clone(), DirectorySize::of(logs.join(&c.name)).bytes)).collect();
+        let counts = |v: &Volume| limits.volumes.contains_key(&v.name) || whole && pod_files::is_ephemeral_storage(v);
+        let volumes = pod_files::volume_directories(directories, pod, counts);
+        let volumes = volumes.map(|(name, directory)| (name, DirectorySize::of(directory).bytes)).collect();
+        let logs = if whole { pod_files::log_sizes(pod) } else { BTreeMap::new() };
+        let logs = logs.into_iter().map(|(container, size)| (container, size.bytes)).collect();
         Self { volumes, logs, layers }
     }
 

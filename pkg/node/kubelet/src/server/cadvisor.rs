@@ -1,41 +1,33 @@
 //! `/metrics/cadvisor`: the metrics of the machine and its cgroups, with the names and labels that dashboards expect.
 
 mod families;
-mod groups;
 pub mod resource;
 
 use std::fmt::{Display, Write as _};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
-use std::sync::Arc;
 
 use kubelet_base::machine::MachineInfo;
 
 use self::families::announce;
-use self::groups::{GroupKind, MeasuredGroup};
-use super::disk_io;
-use super::stats::{StatsProvider, labels};
-use crate::cgroups::CounterSet;
-use crate::kubelet::Kubelet;
+use super::metric_text::labels;
+use crate::stats::{MeasuredGroup, NodeSample, disk_io};
 
-pub async fn render(kubelet: &Arc<Kubelet>, stats: &StatsProvider) -> String {
-    let (groups, has_failed) = groups::measure(kubelet, stats, CounterSet::All).await;
+pub fn render(sample: &NodeSample, machine_info: &MachineInfo) -> String {
     let mut out = String::new();
     for (name, help, read) in families::OF_GROUPS {
         let more: &[_] = if *name == families::CPU.0 { &[("cpu", "total")] } else { &[] };
         let mut family = FamilyWriter::new(&mut out, &format!("container_{name}"), help);
-        for group in &groups {
+        for group in sample.groups() {
             family.write(group, more, read(group));
         }
     }
 
-    page_faults(&mut out, &groups);
-    disk_space(&mut out, &groups, &kubelet.config.root_dir);
-    disk_traffic(&mut out, &groups);
-    network(&mut out, &groups);
-    machine(&mut out, &kubelet.machine);
+    page_faults(&mut out, sample);
+    disk_space(&mut out, sample);
+    disk_traffic(&mut out, sample);
+    network(&mut out, sample);
+    machine(&mut out, machine_info);
     announce(&mut out, "container_scrape_error", families::SCRAPE_ERROR);
-    out + &format!("container_scrape_error {}\n", u8::from(has_failed))
+    out + &format!("container_scrape_error {}\n", u8::from(sample.has_failed))
 }
 
 struct FamilyWriter<'a> {
@@ -64,9 +56,9 @@ impl<'a> FamilyWriter<'a> {
     }
 }
 
-fn page_faults(out: &mut String, groups: &[MeasuredGroup]) {
+fn page_faults(out: &mut String, sample: &NodeSample) {
     let mut family = FamilyWriter::new(out, "container_memory_failures_total", "Page faults");
-    for group in groups {
+    for group in sample.groups() {
         for (kind, count) in [("pgfault", group.counters.page_faults), ("pgmajfault", group.counters.major_page_faults)]
         {
             family.write(group, &[("failure_type", kind), ("scope", "container")], count);
@@ -75,58 +67,39 @@ fn page_faults(out: &mut String, groups: &[MeasuredGroup]) {
 }
 
 /// The machine has the disk of the kubelet's directory, and a container its writable layer.
-fn disk_space(out: &mut String, groups: &[MeasuredGroup], root_dir: &Path) {
+fn disk_space(out: &mut String, sample: &NodeSample) {
     let mut usage = FamilyWriter::new(out, "container_fs_usage_bytes", "Used disk space");
-    for group in groups {
-        usage.write(group, &[], group.writable_layer);
+    for group in sample.groups() {
+        usage.write(group, &[], group.writable_layer.map(|layer| layer.bytes));
     }
 
-    let Some(machine) = groups.iter().find(|group| group.kind == GroupKind::Machine) else { return };
-    let (Ok(directory), Ok(disk)) = (root_dir.metadata(), rustix::fs::statvfs(root_dir)) else { return };
-    let number = format!("{}:{}", rustix::fs::major(directory.dev()), rustix::fs::minor(directory.dev()));
-    let device = disk_io::device_path(&number).unwrap_or(number);
+    let Some((device, disk)) = &sample.disk else { return };
     let more = [("device", device.as_str())];
-    usage.write(machine, &more, Some(disk.f_blocks.saturating_sub(disk.f_bfree) * disk.f_frsize));
-    FamilyWriter::new(out, "container_fs_limit_bytes", "Size of the disk").write(
-        machine,
-        &more,
-        Some(disk.f_blocks * disk.f_frsize),
-    );
+    usage.write(&sample.machine, &more, Some(disk.used.bytes));
+    let mut limit = FamilyWriter::new(out, "container_fs_limit_bytes", "Size of the disk");
+    limit.write(&sample.machine, &more, Some(disk.file_system.capacity));
 }
 
-fn disk_traffic(out: &mut String, groups: &[MeasuredGroup]) {
-    let measured = groups.iter().filter(|group| group.has_usage());
-    let all: Vec<_> =
-        measured.map(|group| (group, disk_io::read(Path::new(crate::cgroups::ROOT), &group.path))).collect();
+fn disk_traffic(out: &mut String, sample: &NodeSample) {
     for (column, (name, help)) in disk_io::FAMILIES.into_iter().enumerate() {
         let mut family = FamilyWriter::new(out, name, help);
-        for (group, devices) in &all {
-            for (device, counts) in devices {
+        for group in sample.groups() {
+            for (device, counts) in &group.disk_io {
                 family.write(group, &[("device", device)], counts.get(column));
             }
         }
     }
 }
 
-fn network(out: &mut String, groups: &[MeasuredGroup]) {
-    let read =
-        |group: &MeasuredGroup| std::fs::read_to_string(format!("/proc/{}/net/dev", group.network.as_ref()?)).ok();
-    let all: Vec<_> = groups.iter().filter_map(|group| Some((group, interfaces(&read(group)?)))).collect();
-    for (name, help, column) in families::OF_INTERFACES {
+fn network(out: &mut String, sample: &NodeSample) {
+    for (name, help, read) in families::OF_INTERFACES {
         let mut family = FamilyWriter::new(out, name, help);
-        for (group, interfaces) in &all {
-            for (interface, counts) in interfaces {
-                family.write(group, &[("interface", interface)], counts.get(column));
+        for group in sample.groups() {
+            for interface in group.network.iter().flat_map(|network| &network.interfaces) {
+                family.write(group, &[("interface", &interface.name)], Some(read(interface)));
             }
         }
     }
-}
-
-/// The lines of `/proc/<pid>/net/dev`, without the loopback interface and the machine's ends of pods.
-fn interfaces(text: &str) -> Vec<(String, Vec<u64>)> {
-    let lines = text.lines().filter_map(|line| line.trim_start().split_once(':'));
-    let shown = lines.filter(|(name, _)| *name != "lo" && !name.starts_with("veth"));
-    shown.map(|(name, counts)| (name.to_owned(), counts.split_whitespace().flat_map(str::parse).collect())).collect()
 }
 
 fn machine(out: &mut String, machine: &MachineInfo) {
@@ -150,6 +123,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cgroups::CounterSet;
+    use crate::stats::StatsProvider;
     use crate::worker::tests::Bench;
 
     #[tokio::test]
@@ -161,8 +136,8 @@ mod tests {
             "spec": {"containers": [{"name": "a", "image": "busybox:1"}]},
             "status": {"containerStatuses": [{"name": "a", "lastState": {"terminated": killed}}]}}));
         bench.until("running", |b| b.called("start_container") == 1).await;
-        let stats = StatsProvider::default();
-        let metrics = render(&bench.kubelet, &stats).await + &resource::render(&bench.kubelet, &stats).await;
+        let sample = StatsProvider::default().sample(&bench.kubelet, CounterSet::All).await;
+        let metrics = render(&sample, &bench.kubelet.machine) + &resource::render(&sample);
 
         let of = |id| {
             format!(r#"id="/kubepods/besteffort/podseen/{id}",image="busybox:1",name="{id}",namespace="n",pod="p"}}"#)
@@ -179,12 +154,5 @@ mod tests {
         ] {
             assert_eq!(metrics.lines().filter(|line| line.starts_with(series)).count(), 1, "{series} in {metrics}");
         }
-    }
-
-    #[test]
-    fn interfaces_are_read_without_loopback() {
-        let text =
-            "Inter-|   Receive  |  Transmit\n face |bytes packets|bytes\n    lo: 9 9\n  eth0: 1 2 0 3\nveth1: 9\n";
-        assert_eq!(interfaces(text), [("eth0".to_owned(), vec![1, 2, 0, 3])]);
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::auth::RequestAuth;
-use super::stats::StatsProvider;
 use crate::kubelet::Kubelet;
+use crate::stats::StatsProvider;
 use crate::volume_jobs::VolumeJobs;
 
 pub struct ServerContext {

@@ -7,10 +7,10 @@ mod channels;
 mod configz;
 mod connect;
 mod context;
-mod disk_io;
 mod images;
 mod local_volumes;
 mod logs;
+mod metric_text;
 mod missed_output;
 mod node_logs;
 mod node_metrics;
@@ -18,10 +18,9 @@ mod query;
 mod responses;
 mod routes;
 mod running_pods;
-mod samples;
 mod spdy;
-mod stats;
 mod stream;
+mod summary;
 mod tunnel;
 mod upgrade;
 mod volume_jobs;
@@ -77,7 +76,7 @@ pub async fn start(kubelet: &Arc<Kubelet>) -> Result<(), ListenError> {
     })?;
     let context = Arc::new(ServerContext {
         auth: auth::RequestAuth::new(kubelet),
-        stats: stats::StatsProvider::default(),
+        stats: crate::stats::StatsProvider::default(),
         kubelet: kubelet.clone(),
         volume_jobs: crate::volume_jobs::VolumeJobs::new(kubelet.clone()),
     });

@@ -6,8 +6,9 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use kubelet_base::pod::PodExt as _;
+use kubelet_volumes::volumes::{ClaimedVolume, VolumeUsage};
 
-use super::stats::{family, labels, volume_metrics};
+use super::metric_text::{family, labels};
 use crate::kubelet::Kubelet;
 
 pub async fn render(kubelet: &Kubelet) -> String {
@@ -37,6 +38,34 @@ pub async fn render(kubelet: &Kubelet) -> String {
         gauge(&name, "Time until the certificate expires", left.into_iter().collect());
     }
     out + &volume_metrics(kubelet).await
+}
+
+/// The end of a metric's name, its help, and its value.
+type Family = (&'static str, &'static str, fn(&VolumeUsage) -> u64);
+
+/// The metrics used by alerts about full volumes. A claim used by several pods appears once.
+async fn volume_metrics(kubelet: &Kubelet) -> String {
+    let mut claims: Vec<(ClaimedVolume, VolumeUsage)> = kubelet.volumes.usage().await;
+    claims.sort_by(|(a, _), (b, _)| (&a.namespace, &a.claim).cmp(&(&b.namespace, &b.claim)));
+    claims.dedup_by(|(a, _), (b, _)| (&a.namespace, &a.claim) == (&b.namespace, &b.claim));
+    const FAMILIES: [Family; 6] = [
+        ("available_bytes", "Number of available bytes in the volume", |found| found.file_system.available),
+        ("capacity_bytes", "Capacity in bytes of the volume", |found| found.file_system.capacity),
+        ("used_bytes", "Number of used bytes in the volume", |found| found.used.bytes),
+        ("inodes", "Maximum number of inodes in the volume", |found| found.file_system.inodes),
+        ("inodes_free", "Number of free inodes in the volume", |found| found.file_system.inodes_free),
+        ("inodes_used", "Number of used inodes in the volume", |found| found.used.inodes),
+    ];
+    let mut out = String::new();
+    for (name, help, value) in FAMILIES {
+        let name = format!("kubelet_volume_stats_{name}");
+        let _ = writeln!(out, "# HELP {name} [ALPHA] {help}\n# TYPE {name} gauge");
+        for (claimed, found) in &claims {
+            let labels = labels(&[("namespace", &claimed.namespace), ("persistentvolumeclaim", &claimed.claim)]);
+            let _ = writeln!(out, "{name}{labels} {}", value(found));
+        }
+    }
+    out
 }
 
 /// `/metrics/probes`

@@ -10,7 +10,7 @@ pub fn text(status: StatusCode, message: &str) -> Response {
     (status, message.to_owned()).into_response()
 }
 
-pub fn json(value: &serde_json::Value) -> Response {
+pub fn json(value: &impl serde::Serialize) -> Response {
     axum::Json(value).into_response()
 }
 

@@ -14,7 +14,8 @@ use tower::ServiceExt as _;
 use super::context::ServerContext;
 use super::query::{ContainerPath, QueryParameters};
 use super::responses::{json, metrics, text};
-use super::{cadvisor, configz, logs, node_logs, node_metrics, running_pods, stream, volume_requests};
+use super::{cadvisor, configz, logs, node_logs, node_metrics, running_pods, stream, summary, volume_requests};
+use crate::cgroups::CounterSet;
 
 type ServerState = State<Arc<ServerContext>>;
 
@@ -30,7 +31,7 @@ fn routes() -> Vec<(&'static [&'static str], MethodRouter<Arc<ServerContext>>)> 
         (&["/metrics/resource"], get(resource_metrics)),
         (&["/metrics/cadvisor"], get(cadvisor_metrics)),
         (&["/metrics/probes"], get(async |state: ServerState| metrics(node_metrics::render_probes(&state.kubelet)))),
-        (&["/stats/summary"], any(async |state: ServerState| json(&state.stats.summary(&state.kubelet).await))),
+        (&["/stats/summary"], any(stats_summary)),
         (&["/containerLogs/{namespace}/{pod}/{container}"], get(container_log)),
         (&["/exec/{namespace}/{pod}/{container}", "/exec/{namespace}/{pod}/{uid}/{container}"], any(stream::exec)),
         (
@@ -91,11 +92,17 @@ async fn prune_volume(state: ServerState, body: Bytes) -> Response {
 }
 
 async fn resource_metrics(state: ServerState) -> Response {
-    metrics(cadvisor::resource::render(&state.kubelet, &state.stats).await)
+    metrics(cadvisor::resource::render(&state.stats.sample(&state.kubelet, CounterSet::Usage).await))
 }
 
 async fn cadvisor_metrics(state: ServerState) -> Response {
-    metrics(cadvisor::render(&state.kubelet, &state.stats).await)
+    metrics(cadvisor::render(&state.stats.sample(&state.kubelet, CounterSet::All).await, &state.kubelet.machine))
+}
+
+async fn stats_summary(state: ServerState, query: QueryParameters) -> Response {
+    let wanted = if query.flag(&["only_cpu_and_memory"]) { CounterSet::Usage } else { CounterSet::Summary };
+    let sample = state.stats.sample(&state.kubelet, wanted).await;
+    json(&summary::render(&state.kubelet.config.node_name, &sample))
 }
 
 async fn pods(state: ServerState) -> Response {

@@ -1,7 +1,7 @@
 //! The names and values of the metrics of a cgroup.
 
-use super::groups::MeasuredGroup;
-use crate::server::stats::family;
+use crate::server::metric_text::family;
+use crate::stats::{InterfaceCounters, MeasuredGroup};
 
 /// The name without `container_`, the help, and the function that reads the value.
 pub type Family = (&'static str, &'static str, fn(&MeasuredGroup) -> Option<f64>);
@@ -42,16 +42,18 @@ pub const OF_GROUPS: &[Family] = &[
     ("last_seen", "Unix time of the measurement", |g| g.has_usage().then_some(g.at.as_second() as f64)),
 ];
 
-/// The name, the help, and the column of `/proc/<pid>/net/dev`.
-pub const OF_INTERFACES: [(&str, &str, usize); 8] = [
-    ("container_network_receive_bytes_total", "Bytes received", 0),
-    ("container_network_receive_packets_total", "Packets received", 1),
-    ("container_network_receive_errors_total", "Errors while receiving", 2),
-    ("container_network_receive_packets_dropped_total", "Packets dropped while receiving", 3),
-    ("container_network_transmit_bytes_total", "Bytes sent", 8),
-    ("container_network_transmit_packets_total", "Packets sent", 9),
-    ("container_network_transmit_errors_total", "Errors while sending", 10),
-    ("container_network_transmit_packets_dropped_total", "Packets dropped while sending", 11),
+/// Like [`Family`], with the whole name.
+type InterfaceFamily = (&'static str, &'static str, fn(&InterfaceCounters) -> u64);
+
+pub const OF_INTERFACES: [InterfaceFamily; 8] = [
+    ("container_network_receive_bytes_total", "Bytes received", |i| i.received.bytes),
+    ("container_network_receive_packets_total", "Packets received", |i| i.received.packets),
+    ("container_network_receive_errors_total", "Errors while receiving", |i| i.received.errors),
+    ("container_network_receive_packets_dropped_total", "Packets dropped while receiving", |i| i.received.dropped),
+    ("container_network_transmit_bytes_total", "Bytes sent", |i| i.sent.bytes),
+    ("container_network_transmit_packets_total", "Packets sent", |i| i.sent.packets),
+    ("container_network_transmit_errors_total", "Errors while sending", |i| i.sent.errors),
+    ("container_network_transmit_packets_dropped_total", "Packets dropped while sending", |i| i.sent.dropped),
 ];
 
 /// Writes the help and the type, which follows from the name.

@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 use component_base::task;
 use cri::v1;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
+use kubelet_volumes::volumes::DirectorySize;
 use parking_lot::Mutex;
 
-use crate::cgroups::{CgroupCounters, CounterSet};
+use crate::cgroups::{CgroupCounters, CgroupManager, CounterSet};
 use crate::kubelet::Kubelet;
 use crate::runtime::observe;
 
@@ -25,17 +27,13 @@ pub struct ContainerSample {
     pub container: String,
     pub at: Timestamp,
     pub counters: CgroupCounters,
-    /// Nanoseconds of CPU time a second, since the sample before.
-    pub cpu_now: Option<u64>,
-    pub writable_layer: u64,
+    pub writable_layer: DirectorySize,
     pub started: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy)]
 struct EarlierSample {
-    at: Timestamp,
-    cpu_nanos: u64,
-    writable_layer: u64,
+    writable_layer: DirectorySize,
     started: Option<Timestamp>,
 }
 
@@ -49,15 +47,16 @@ pub struct ContainerSampler {
 impl ContainerSampler {
     pub async fn samples(
         &self,
-        kubelet: &Arc<Kubelet>,
+        kubelet: &Kubelet,
+        cgroups: &CgroupManager,
         wanted: CounterSet,
     ) -> Result<Vec<ContainerSample>, cri::Error> {
         let state = Some(v1::ContainerStateValue { state: v1::ContainerState::ContainerRunning.into() });
         let containers =
             kubelet.runtime.list_containers(Some(v1::ContainerFilter { state, ..Default::default() })).await?;
-        let reader = kubelet.clone();
+        let (pods, cgroups) = (kubelet.pods(), cgroups.clone());
         let mut samples =
-            task::spawn_blocking(move || read_cgroups(&reader, containers, wanted)).await.unwrap_or_default();
+            task::spawn_blocking(move || read_cgroups(&cgroups, &pods, containers, wanted)).await.unwrap_or_default();
 
         let before = self.before.lock().clone();
         for sample in &mut samples {
@@ -89,13 +88,6 @@ impl ContainerSampler {
         // These have ended meanwhile.
         samples.retain(|sample| !is_unknown(sample));
         for sample in &mut samples {
-            sample.cpu_now = before.get(&sample.id).and_then(|earlier| {
-                rate(
-                    earlier.cpu_nanos,
-                    sample.counters.cpu_nanos?,
-                    sample.at.duration_since(earlier.at).try_into().ok()?,
-                )
-            });
             if sample.started.is_none() {
                 let status = kubelet.runtime.container_status(&sample.id).await;
                 sample.started = status.ok().and_then(|status| observe::nanoseconds(status.started_at));
@@ -106,20 +98,23 @@ impl ContainerSampler {
     }
 }
 
-fn read_cgroups(kubelet: &Kubelet, containers: Vec<v1::Container>, wanted: CounterSet) -> Vec<ContainerSample> {
-    let pods = kubelet.pods();
+fn read_cgroups(
+    cgroups: &CgroupManager,
+    pods: &[Arc<Pod>],
+    containers: Vec<v1::Container>,
+    wanted: CounterSet,
+) -> Vec<ContainerSample> {
     let running = containers.into_iter().filter(|container| container.state() == v1::ContainerState::ContainerRunning);
     let read = |mut container: v1::Container| {
         let uid = container.labels.remove(names::POD_UID)?;
         let pod = pods.iter().find(|pod| pod.uid() == uid)?;
         Some(ContainerSample {
-            counters: kubelet.cgroups.counters(&kubelet.cgroups.container_path(pod, &container.id), wanted),
+            counters: cgroups.counters(&cgroups.container_path(pod, &container.id), wanted),
             at: Timestamp::now(),
             container: container.labels.remove(names::CONTAINER_NAME).unwrap_or_default(),
             id: container.id,
             uid,
-            cpu_now: None,
-            writable_layer: 0,
+            writable_layer: DirectorySize::default(),
             started: None,
         })
     };
@@ -129,8 +124,7 @@ fn read_cgroups(kubelet: &Kubelet, containers: Vec<v1::Container>, wanted: Count
 impl ContainerSample {
     /// A container in a virtual machine, or of another runtime, has no cgroup at our path. Then the runtime's numbers count.
     fn complete(&mut self, stats: v1::ContainerStats) {
-        let value = |number: Option<v1::UInt64Value>| number.map_or(0, |number| number.value);
-        self.writable_layer = value(stats.writable_layer.and_then(|layer| layer.used_bytes));
+        self.writable_layer = stats.writable_layer.as_ref().map(size).unwrap_or_default();
 
         let (cpu, memory) = (stats.cpu.unwrap_or_default(), stats.memory.unwrap_or_default());
         if self.counters.cpu_nanos.is_none()
@@ -142,16 +136,19 @@ impl ContainerSample {
             self.counters.working_set = Some(value(memory.working_set_bytes));
             self.counters.rss = Some(value(memory.rss_bytes));
             self.counters.page_faults = memory.page_faults.map(|faults| faults.value);
+            self.counters.major_page_faults = memory.major_page_faults.map(|faults| faults.value);
         }
     }
 
     fn remembered(&self) -> EarlierSample {
-        let Self { at, writable_layer, started, .. } = *self;
-        EarlierSample { at, cpu_nanos: self.counters.cpu_nanos.unwrap_or(0), writable_layer, started }
+        EarlierSample { writable_layer: self.writable_layer, started: self.started }
     }
 }
 
-/// CPU usage in nanoseconds per second.
-pub fn rate(before: u64, now: u64, passed: Duration) -> Option<u64> {
-    u64::try_from((u128::from(now.saturating_sub(before)) * 1_000_000_000).checked_div(passed.as_nanos())?).ok()
+pub fn size(usage: &v1::FilesystemUsage) -> DirectorySize {
+    DirectorySize { bytes: value(usage.used_bytes), inodes: value(usage.inodes_used) }
+}
+
+fn value(number: Option<v1::UInt64Value>) -> u64 {
+    number.map_or(0, |number| number.value)
 }

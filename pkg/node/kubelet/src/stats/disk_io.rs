@@ -11,7 +11,7 @@ pub const FAMILIES: [(&str, &str); 4] = [
     ("container_fs_writes_total", "Writes"),
 ];
 
-type ByDevice = BTreeMap<String, [u64; 4]>;
+pub type ByDevice = BTreeMap<String, [u64; 4]>;
 
 /// The counts of the group below `root`, by the path of the device.
 pub fn read(root: &Path, group: &str) -> ByDevice {
