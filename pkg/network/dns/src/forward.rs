@@ -40,6 +40,19 @@ struct CachedResponse {
     until: Instant,
 }
 
+impl CachedResponse {
+    fn new(message: Arc<Message>, since: Instant, until: Instant) -> Self {
+        metrics::cache_entries(&message).inc();
+        Self { message, since, until }
+    }
+}
+
+impl Drop for CachedResponse {
+    fn drop(&mut self) {
+        metrics::cache_entries(&self.message).dec();
+    }
+}
+
 #[derive(Default)]
 struct ForwarderState {
     cache: HashMap<Question, CachedResponse>,
@@ -91,13 +104,17 @@ impl Forwarder {
         let now = Instant::now();
         let (flight, mine) = {
             let mut state = self.state.lock();
-            if let Some(known) = state.cache.get(&question).filter(|known| known.until > now) {
-                metrics::remembered();
+            let cached = state.cache.get(&question).filter(|known| known.until > now);
+            metrics::looked_up(cached.map(|known| &*known.message));
+            if let Some(known) = cached {
                 return Ok(aged(known, now));
             }
             match state.in_flight.get(&question) {
                 Some(flight) => (flight.clone(), false),
-                None if state.in_flight.len() >= IN_FLIGHT_MAX => return Err(ResponseCode::ServFail),
+                None if state.in_flight.len() >= IN_FLIGHT_MAX => {
+                    metrics::rejected();
+                    return Err(ResponseCode::ServFail);
+                }
                 None => {
                     let resolvers = [state.detour.clone(), self.resolvers(&mut state)].concat();
                     let flight = ask_all(resolvers, question.clone()).boxed().shared();
@@ -164,7 +181,7 @@ impl Forwarder {
             }
         }
         let until = now + Duration::from_secs(seconds.into());
-        state.cache.insert(question, CachedResponse { message: message.clone(), since: now, until });
+        state.cache.insert(question, CachedResponse::new(message.clone(), now, until));
     }
 
     /// The resolvers that the host's configuration names now. The file's time would not show every change: a link may lead

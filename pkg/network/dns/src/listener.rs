@@ -13,9 +13,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 
-use crate::Error;
-use crate::server::{LocalOutcome, Server, encode, failure};
+use crate::server::{LocalOutcome, QueryArrival, Server, failure};
 use crate::zone::ClusterData;
+use crate::{Error, metrics};
 
 /// The idle timeout of a TCP connection.
 const IDLE: Duration = Duration::from_secs(10);
@@ -107,19 +107,20 @@ async fn serve_udp<C: ClusterData>(server: Arc<Server<C>>, socket: Arc<UdpSocket
                 continue;
             }
         };
-        let Some((first, limit)) = server.start(&buffer[..size], true) else { continue };
+        let Some((first, arrival)) = server.start(&buffer[..size], true) else { continue };
         match first {
-            LocalOutcome::Done(response) => send(&socket, peer, &response, limit).await,
+            LocalOutcome::Done(response) => send(&socket, peer, &response, arrival).await,
             LocalOutcome::Forward { response, question } => {
                 let server = server.clone();
                 let socket = socket.clone();
                 let Ok(slot) = server.forwarded.clone().try_acquire_owned() else {
-                    send(&socket, peer, &failure(response), limit).await;
+                    metrics::rejected();
+                    send(&socket, peer, &failure(response), arrival).await;
                     continue;
                 };
                 task::spawn(async move {
                     let response = server.finish(response, question).await;
-                    send(&socket, peer, &response, limit).await;
+                    send(&socket, peer, &response, arrival).await;
                     drop(slot);
                 });
             }
@@ -127,8 +128,8 @@ async fn serve_udp<C: ClusterData>(server: Arc<Server<C>>, socket: Arc<UdpSocket
     }
 }
 
-async fn send(socket: &UdpSocket, peer: SocketAddr, response: &Message, limit: u16) {
-    let Some(bytes) = encode(response, limit) else { return };
+async fn send(socket: &UdpSocket, peer: SocketAddr, response: &Message, arrival: QueryArrival) {
+    let Some(bytes) = arrival.encode(response) else { return };
     if let Err(error) = socket.send_to(&bytes, peer).await {
         tracing::debug!(%peer, %error, "answering failed");
     }

@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use component_base::task;
 use futures::FutureExt as _;
@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::exchange::{self, Question, Transport};
+use crate::metrics;
 
 /// The timeouts for one query, for a probe, and for all resolvers together.
 const TRY_LIMIT: Duration = Duration::from_secs(2);
@@ -88,7 +89,12 @@ impl ResolverChannel {
     }
 
     async fn ask(self: &Arc<Self>, question: &Question, edns: bool) -> std::io::Result<Message> {
-        self.ask_within(TRY_LIMIT, question, edns).await.inspect_err(|error| {
+        let begun = Instant::now();
+        let outcome = self.ask_within(TRY_LIMIT, question, edns).await;
+        if let Ok(answer) = &outcome {
+            metrics::resolver_answered(self.address, answer, begun.elapsed());
+        }
+        outcome.inspect_err(|error| {
             tracing::debug!(resolver = %self.address, name = %question.name, %error, "no answer");
             if let Ok(permit) = self.prober.clone().try_acquire_owned() {
                 task::spawn(probe(Arc::downgrade(self), question.clone()).map(|()| drop(permit)));
@@ -105,6 +111,7 @@ async fn probe(channel: Weak<ResolverChannel>, failed: Question) {
         if channel.ask_within(PROBE_LIMIT, question, true).await.is_ok() {
             return;
         }
+        metrics::probe_failed(channel.address);
         channel.set_down(true);
         tokio::time::sleep(PROBE_PAUSE).await;
         if !channel.is_down() {
@@ -117,6 +124,10 @@ async fn probe(channel: Weak<ResolverChannel>, failed: Question) {
 /// else a refusal.
 pub async fn ask_all(mut resolvers: Vec<Resolver>, question: &Question) -> Option<Message> {
     resolvers.sort_by_cached_key(|resolver| resolver.udp.is_down().then(|| resolver.tcp.is_down()));
+    if resolvers.first().is_some_and(|best| best.udp.is_down() && best.tcp.is_down()) {
+        metrics::found_all_down();
+    }
+
     let mut best: Option<Message> = None;
     let asking = async {
         // Two rounds: a datagram may get lost, and some resolvers do not support EDNS.

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
@@ -10,6 +11,7 @@ use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
 use crate::custom::CustomRules;
+use crate::exchange::Transport;
 use crate::forward::{Forwarder, Question, UDP_PAYLOAD};
 use crate::metrics;
 use crate::zone::{Answer, ClusterData, Zone};
@@ -43,6 +45,25 @@ pub(crate) enum LocalOutcome {
     },
 }
 
+/// How a query has arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct QueryArrival {
+    at: Instant,
+    transport: Transport,
+    size: usize,
+    /// The size limit of the response.
+    limit: u16,
+}
+
+impl QueryArrival {
+    /// Encodes the response to the query, and counts both.
+    pub(crate) fn encode(&self, response: &Message) -> Option<Vec<u8>> {
+        let bytes = encode(response, self.limit)?;
+        metrics::answered(response, self.transport, [self.size, bytes.len()], self.at.elapsed());
+        Some(bytes)
+    }
+}
+
 impl<C: ClusterData> Server<C> {
     pub fn new(zone: Zone, cluster: C, forwarder: Forwarder) -> Self {
         let forwarded = Arc::new(Semaphore::new(FORWARDED_MAX.into()));
@@ -63,16 +84,18 @@ impl<C: ClusterData> Server<C> {
 
     /// The response to a query, cut to the size that its transport allows. `None` for messages that get no response.
     pub async fn respond(&self, query: &[u8], udp: bool) -> Option<Vec<u8>> {
-        let (first, limit) = self.start(query, udp)?;
+        let (first, arrival) = self.start(query, udp)?;
         let response = match first {
             LocalOutcome::Done(response) => response,
             LocalOutcome::Forward { response, question } => self.finish(response, question).await,
         };
-        encode(&response, limit)
+        arrival.encode(&response)
     }
 
     /// Parses a query and answers it as far as possible without a resolver. `None` for messages that get no response.
-    pub(crate) fn start(&self, bytes: &[u8], udp: bool) -> Option<(LocalOutcome, u16)> {
+    pub(crate) fn start(&self, bytes: &[u8], udp: bool) -> Option<(LocalOutcome, QueryArrival)> {
+        let transport = if udp { Transport::Udp } else { Transport::Tcp };
+        let arrival = QueryArrival { at: Instant::now(), transport, size: bytes.len(), limit: UDP_PLAIN };
         let request = match Message::from_vec(bytes) {
             Ok(request) => request,
             Err(_) => {
@@ -83,7 +106,7 @@ impl<C: ClusterData> Server<C> {
                 }
                 return Some((
                     LocalOutcome::Done(Message::error_msg(id, OpCode::Query, ResponseCode::FormErr)),
-                    UDP_PLAIN,
+                    arrival,
                 ));
             }
         };
@@ -92,7 +115,7 @@ impl<C: ClusterData> Server<C> {
         }
         let payload = request.edns.as_ref().map_or(UDP_PLAIN, |edns| edns.max_payload().clamp(UDP_PLAIN, UDP_PAYLOAD));
         let limit = if udp { payload } else { u16::MAX };
-        Some((self.answer(&request), limit))
+        Some((self.answer(&request), QueryArrival { limit, ..arrival }))
     }
 
     fn answer(&self, request: &Message) -> LocalOutcome {
@@ -242,8 +265,7 @@ pub(crate) fn failure(mut response: Message) -> Message {
 
 /// Encodes a response. If it is too large, it loses its optional parts first and then its last records, and is marked
 /// as truncated so that clients retry over TCP. Some never do (musl before 1.2.4) and use the records that are there.
-pub(crate) fn encode(response: &Message, limit: u16) -> Option<Vec<u8>> {
-    metrics::answered(response.metadata.response_code);
+fn encode(response: &Message, limit: u16) -> Option<Vec<u8>> {
     let fitting = |message: &Message| message.to_vec().ok().filter(|bytes| bytes.len() <= usize::from(limit));
     if let Some(whole) = fitting(response) {
         return Some(whole);
