@@ -20,7 +20,7 @@ type Read = fn(&Storage) -> u64;
 /// Name, help, and how it is read.
 type Row = (&'static str, &'static str, Read);
 
-const GAUGES: [Row; 16] = [
+const GAUGES: [Row; 17] = [
     ("coracle_store_has_leader", "Whether a leader is known.", |s| s.leader().is_some().into()),
     ("coracle_store_voters", "Servers with a vote.", |s| s.voter_ids().len() as u64),
     ("coracle_store_quota_bytes", "The quota; 0 for none.", |s| s.statistics().quota_bytes),
@@ -30,6 +30,10 @@ const GAUGES: [Row; 16] = [
         s.statistics().election_timeout.as_millis() as u64
     }),
     ("etcd_mvcc_db_total_size_in_bytes", "Size of the checkpoint's file.", |s| s.statistics().checkpoint_size),
+    ("apiserver_storage_size_bytes", "Size of the files of the checkpoint and the log.", |s| {
+        let statistics = s.statistics();
+        statistics.checkpoint_size + statistics.log_size
+    }),
     ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes that count against the quota.", |s| {
         let store = s.statistics().store;
         store.bytes + store.ring_bytes as u64

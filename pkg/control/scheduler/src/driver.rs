@@ -128,6 +128,7 @@ pub async fn run(client: Client, configuration: &Configuration, shutdown: Shutdo
     if shutdown.race(sources.synced(&informers)).await.is_none() {
         return;
     }
+    let pending = metrics::PendingPods;
     while !shutdown.is_triggered() {
         sources.drain(&mut driver);
         while let Ok(report) = reported.try_recv() {
@@ -137,6 +138,7 @@ pub async fn run(client: Client, configuration: &Configuration, shutdown: Shutdo
         driver.queue.advance(Instant::now());
         driver.end_waiting(Instant::now());
         driver.end_waiting_for_devices(Instant::now());
+        pending.show(driver.queue.lengths());
         if driver.decide(BATCH).await {
             tokio::task::yield_now().await;
             continue;

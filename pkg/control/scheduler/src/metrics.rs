@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use component_base::metrics::{Durations, durations, register};
+use component_base::metrics::{Durations, Labels, durations, register};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -39,6 +39,29 @@ static POD_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
     let histogram = Histogram::new(exponential_buckets(0.01, 2.0, 20));
     register("scheduler_pod_scheduling_sli_duration_seconds", "Time from the first attempt to the binding", histogram)
 });
+
+static PENDING: LazyLock<[Gauge; 4]> = LazyLock::new(|| {
+    let all: Family<Labels<1>, Gauge> = register("scheduler_pending_pods", "Pods without a node", Family::default());
+    ["active", "backoff", "unschedulable", "gated"].map(|queue| all.get_or_create_owned(&[("queue", queue)]))
+});
+
+/// Shows the pods that wait. Dropping it shows none, because only the leader has a queue.
+pub struct PendingPods;
+
+impl PendingPods {
+    /// The numbers of ready pods, of those in backoff, and of unschedulable and gated ones.
+    pub fn show(&self, counts: [usize; 4]) {
+        for (gauge, count) in PENDING.iter().zip(counts) {
+            gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+    }
+}
+
+impl Drop for PendingPods {
+    fn drop(&mut self) {
+        self.show([0; 4]);
+    }
+}
 
 /// When the first and the latest attempt to schedule a pod began.
 #[derive(Clone, Copy, Debug)]

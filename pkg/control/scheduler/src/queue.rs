@@ -267,6 +267,13 @@ impl SchedulingQueue {
         first(&self.backoff).into_iter().chain(first(&self.unschedulable)).min()
     }
 
+    /// The numbers of ready pods, of those in backoff, and of unschedulable and gated ones.
+    pub fn lengths(&self) -> [usize; 4] {
+        let [ready, backoff, unschedulable] = [self.ready.len(), self.backoff.len(), self.unschedulable.len()];
+        let gated = self.pods.len().saturating_sub(ready + backoff + unschedulable + self.in_flight.len());
+        [ready, backoff, unschedulable, gated]
+    }
+
     pub fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }

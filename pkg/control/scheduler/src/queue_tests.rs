@@ -27,6 +27,22 @@ fn higher_priority_first_then_first_come() {
 }
 
 #[test]
+fn each_waiting_pod_counts_in_one_queue() {
+    let mut queue = SchedulingQueue::default();
+    for (key, pod) in [pod("a", 0, &[]), pod("b", 0, &[]), pod("c", 0, &[]), pod("d", 0, &["gate"])] {
+        queue.set(key, pod);
+    }
+    assert_eq!(queue.lengths(), [3, 0, 0, 1]);
+
+    for triggers in [RequeueTriggers::BACKOFF, RequeueTriggers::any(ClusterEventKinds::NODE_ADDED)] {
+        let (key, _) = queue.pop().expect("a pod");
+        queue.failed(&key, triggers, Instant::now());
+    }
+    queue.pop();
+    assert_eq!(queue.lengths(), [0, 1, 1, 1], "the pod that is being scheduled waits in none");
+}
+
+#[test]
 fn a_failed_pod_waits_for_what_may_help_and_then_for_its_backoff() {
     let mut queue = SchedulingQueue::default();
     let now = Instant::now();

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use crate::http::query::QueryParameters;
 use crate::http::respond::{self, Response};
 use crate::http::{accept, negotiate};
-use crate::state::ServerState;
+use crate::state::{ServerState, object_counts};
 
 /// Why a check fails.
 #[derive(Debug, thiserror::Error)]
@@ -173,6 +173,7 @@ fn report(endpoint: &str, checks: &[(&str, Result<(), HealthError>)], verbose: b
 /// Like upstream, sends plain text unless the client prefers OpenMetrics.
 pub async fn metrics(Extension(server): Extension<Arc<ServerState>>, headers: HeaderMap) -> Response {
     server.fairness.observe();
+    object_counts::observe(&server);
     let accept = accept::entries(negotiate::accept(&headers));
     let is_open = accept.iter().find_map(|entry| {
         let open = || entry.matches("application", "openmetrics-text").then_some(true);

@@ -28,7 +28,7 @@ use registry::VersionedResource;
 use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
 use crate::http::warnings;
-use crate::state::{RequestContext, method_not_allowed};
+use crate::state::{RequestContext, method_not_allowed, metrics};
 use crate::stream::websocket;
 
 pub use go::not_registered;
@@ -46,6 +46,10 @@ pub async fn serve(context: &RequestContext<'_>, body: RequestBody) -> ApiResult
         DEPRECATED.iter().find(|(plural, _)| context.info.group.is_empty() && context.info.resource == *plural);
     let own = context.found.and_then(|found| found.version.deprecation.as_deref());
     let Some(warning) = own.or(deprecated.map(|(_, warning)| *warning)) else { return answer };
+    if let Some(found) = context.found {
+        metrics::note_deprecated(found, context.info.subresource);
+    }
+
     // Errors carry the warning too.
     let mut response = answer.unwrap_or_else(|error| respond::error(context.parts, &error));
     warnings::add(response.headers_mut(), &[warning.to_owned()]);

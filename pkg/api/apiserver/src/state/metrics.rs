@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use component_base::metrics::register;
+use component_base::metrics::{Labels, register};
 use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -156,6 +156,22 @@ pub fn set_available(name: &str, is_available: Option<bool>) {
         Some(is_available) => drop(UNAVAILABLE.get_or_create(&labels).set((!is_available).into())),
         None => drop(UNAVAILABLE.remove(&labels)),
     }
+}
+
+static DEPRECATED: LazyLock<Family<Labels<5>, Gauge>> = LazyLock::new(|| {
+    register("apiserver_requested_deprecated_apis", "1 for each deprecated API that was requested.", Family::default())
+});
+
+/// Notes a request for a deprecated API. No release is set to remove one of those that are served.
+pub fn note_deprecated(found: VersionedResource<'_>, subresource: &str) {
+    let labels = [
+        ("group", found.resource.group),
+        ("removed_release", ""),
+        ("resource", found.resource.plural),
+        ("subresource", found.version.subresource(subresource).map_or("", |known| known.name)),
+        ("version", found.version.name),
+    ];
+    DEPRECATED.get_or_create(&labels).set(1);
 }
 
 fn duration_buckets() -> Histogram {

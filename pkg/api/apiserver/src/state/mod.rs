@@ -5,6 +5,7 @@ mod context;
 mod feeds;
 pub mod joining;
 pub mod metrics;
+pub mod object_counts;
 mod readiness;
 pub mod snapshots;
 

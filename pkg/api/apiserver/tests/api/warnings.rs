@@ -90,6 +90,12 @@ async fn accepted_objects_can_cause_warnings() {
         let answer = api.get(&format!("{}{path}", THINGS.replace("v1", version))).await;
         assert_eq!((answer.code, warnings(&answer).first().map(String::as_str)), (code, wanted), "{version}{path}");
     }
+
+    let metrics = String::from_utf8(api.get("/metrics").await.bytes.to_vec()).unwrap();
+    let start = r#"apiserver_requested_deprecated_apis{group="warn.example.com",removed_release="",resource="things","#;
+    let mut noted = Vec::from_iter(metrics.lines().filter_map(|line| line.strip_prefix(start)));
+    noted.sort_unstable();
+    assert_eq!(noted, [r#"subresource="",version="v1alpha1"} 1"#, r#"subresource="",version="v1beta1"} 1"#]);
 }
 
 #[tokio::test]
