@@ -20,6 +20,7 @@ pub mod http;
 mod kube_clients;
 pub mod kubectl;
 pub mod refusals;
+mod resolver;
 mod scenarios;
 mod suite;
 pub mod wire;

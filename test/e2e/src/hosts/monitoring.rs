@@ -4,19 +4,22 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
-use super::Host;
 use super::s3::{self, Outside};
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
-use crate::host::{repository, work_dir};
+use super::{GATEWAY, Host, traffic};
+use crate::host::{repository, shell, work_dir};
 use crate::kubectl::{Kubectl, eventually};
+use crate::resolver::{FORWARDED_NAME, OutsideResolver};
 
 /// Variable with the directory `manifests` of kube-prometheus.
 const MANIFESTS: &str = "KUBE_PROMETHEUS";
+const LOOKUP: Duration = Duration::from_secs(2);
 /// The permissions that Prometheus has there.
 const ACCESS: &str = "
 apiVersion: rbac.authorization.k8s.io/v1
@@ -26,6 +29,21 @@ rules:
 - {apiGroups: [''], resources: [nodes/metrics], verbs: [get]}
 - {apiGroups: [''], resources: [nodes, services, endpoints, pods], verbs: [get, list, watch]}
 - {nonResourceURLs: [/metrics, /metrics/slis], verbs: [get]}
+";
+/// Neither its pod nor its standby copy is on the server that stops.
+const APPLICATION: &str = "
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data, annotations: {coracle.io/standby-node: server-1}}
+spec: {storageClassName: standby, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: web, labels: {app: web}}
+spec:
+  nodeSelector: {kubernetes.io/hostname: agent-1}
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
+  containers: [{name: web, image: 'coracle.invalid/web:v1', volumeMounts: [{name: data, mountPath: /data}]}]
 ";
 /// Each has a value on a cluster that has started a pod.
 const SERVED: [&str; 19] = [
@@ -55,16 +73,20 @@ pub fn alerts() -> anyhow::Result<()> {
     let (bucket, settings) = s3::start()?;
     let config = settings
         + &s3::recovery_key("recovery.key")?.1
-        + "snapshot-schedule-cron: '@every 5s'\nlog-archive: true\nlog-archive-interval: 1s\n";
+        + "snapshot-schedule-cron: '@every 5s'\nlog-archive: true\nlog-archive-interval: 1s\nvolume-backups: true\n";
     explained(hosts(3, 1)?, |hosts| {
         hosts[..3].iter().try_for_each(|server| server.write("etc/config.yaml", &config))?;
         start(hosts, 3, "")?;
         let k = hosts[0].kubectl()?;
+        step("an application has traffic and copies", || application(&hosts[0], &k))?;
         let _prometheus = prometheus(&hosts[0], &k, &manifests)?;
-        k.run("run web --image=coracle.invalid/web:v1")?;
+        let (of_problems, others): (Vec<_>, Vec<_>) =
+            dashboard()?.into_iter().partition(|query| query.starts_with("max by (area, reason, subject)"));
         step("all metrics have values", || {
-            SERVED.into_iter().map(str::to_owned).chain(dashboard()?).try_for_each(has_value)
+            SERVED.into_iter().map(str::to_owned).chain(others).try_for_each(has_value)
         })?;
+        // Its backups would fail too, in the steps with a fault.
+        k.run("annotate persistentvolumeclaim data coracle.io/backup=none")?;
         step("a healthy cluster raises no alert", || {
             has_value("count(count_over_time(up[5m]) >= 15) == count(up)".to_owned())?;
             let down = query("up == 0")?;
@@ -74,13 +96,29 @@ pub fn alerts() -> anyhow::Result<()> {
         })?;
         hosts[2].terminate()?;
         step("a stopped server raises its alert", || {
-            raised(&["CoracleProblem", "CoracleServerUnreachable", "KubeletInstanceUnreachable"])
+            raised(&["CoracleProblem", "CoracleServerUnreachable", "KubeletInstanceUnreachable"])?;
+            of_problems.into_iter().try_for_each(has_value)
         })?;
         hosts[2].relaunch()?;
         drop(bucket);
         step("a failed backup raises its alert", || raised(&["CoracleBackupFailing", "CoracleProblem"]))?;
         k.until("get events --field-selector reason=SnapshotUploadFailed -o name", |names| !names.is_empty()).map(drop)
     })
+}
+
+/// Gives the dashboard's panels of the gateway, DNS and volumes something to show.
+fn application(server: &Host, k: &Kubectl) -> anyhow::Result<()> {
+    k.apply(APPLICATION)?;
+    k.run("expose pod web --port=80 --target-port=8080")?;
+    k.run("create ingress web --rule='web.example/*=web:80'")?;
+    eventually(|| shell(&format!("curl -sSf -m 2 -H Host:web.example http://{}/hostname", server.address)))?;
+
+    let resolver = OutsideResolver::start((GATEWAY, 0))?;
+    k.apply(&resolver.manifest()?)?;
+    eventually(|| traffic::from(&server.proc_dir(), || traffic::resolves_within(FORWARDED_NAME, GATEWAY, LOOKUP)))?;
+
+    server.coracle("backup now")?;
+    k.run("wait --for=condition=StandbyCopy persistentvolumeclaim/data --timeout=120s").map(drop)
 }
 
 fn read(file: &Path) -> anyhow::Result<Value> {

@@ -11,6 +11,7 @@ mod drivers;
 mod gateway;
 mod helm;
 mod lifecycle;
+mod metrics;
 mod mounts;
 mod network;
 mod node;
@@ -46,7 +47,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("jobs_complete_and_fail", lifecycle::jobs),
     ("users_and_groups_are_as_asked", node::users),
     ("pods_keep_to_their_part_of_the_disk", node::disk),
-    ("dashboards_find_containers", node::metrics),
+    ("collectors_find_what_they_expect", metrics::all),
     ("an_exit_after_a_restart_is_noticed", node::exits_after_a_restart),
     ("subpaths_and_nested_mounts_work", mounts::of_charts),
     ("rare_fields_of_pods_take_effect", pod_fields::take_effect),

@@ -1,6 +1,5 @@
 //! Pods with special requirements, and pods that use too much.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -109,31 +108,6 @@ spec:
         }
         let phase = k.run("-n disk get pod modest -o 'jsonpath={.status.phase}'")?;
         ensure!(phase == "Running", "the modest one is {phase}");
-        Ok(())
-    })
-}
-
-pub fn metrics(cluster: &mut Cluster) -> anyhow::Result<()> {
-    in_namespace(cluster, "metrics", |cluster| {
-        let k = &cluster.kubectl;
-        k.run("-n metrics run steady --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
-        k.run("-n metrics wait --for=condition=Ready pod/steady --timeout=60s")?;
-        // The path that kube-prometheus uses.
-        let wanted = |line: &&str| {
-            line.starts_with("container_memory_working_set_bytes{container=\"steady\"")
-                && line.contains(",image=\"coracle.invalid/busybox:test\",")
-        };
-        let all = "get --raw /api/v1/nodes/node-1/proxy/metrics/cadvisor";
-        let all = k.until(all, |text| text.lines().any(|line| wanted(&line)))?;
-        let id = all.lines().find(wanted).and_then(|line| line.split("id=\"").nth(1)?.split('"').next());
-        let id = id.unwrap_or_default().trim_start_matches('/');
-        let group = ["/sys/fs/cgroup", "/sys/fs/cgroup/memory"].map(|root| Path::new(root).join(id));
-        for name in ["network_receive_errors_total", "spec_memory_limit_bytes", "oom_events_total", "last_seen"] {
-            let is_it =
-                |line: &str| line.starts_with(&format!("container_{name}{{")) && line.contains("pod=\"steady\"");
-            ensure!(all.lines().any(|line| is_it(line) && !line.contains("image=\"\"")), "the pod has no {name}");
-        }
-        ensure!(!id.is_empty() && group.iter().any(|path| path.exists()), "there is no control group {id}");
         Ok(())
     })
 }

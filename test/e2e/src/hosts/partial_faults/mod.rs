@@ -1,6 +1,5 @@
 //! Machines that half work. Either clients notice nothing, or `coracle status` names the machine and the cause.
 
-mod resolver;
 pub mod results;
 mod table;
 
@@ -9,7 +8,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use testkit::Wait;
 
-use self::resolver::OutsideResolver;
 use self::table::{Damage, Expected, Row, Victim};
 use super::application::{self, CLUSTER_IP, SERVERS, pod_processes};
 use super::faults::Faults;
@@ -20,6 +18,7 @@ use super::{GATEWAY, Host, traffic};
 use crate::busy::BusyProcess;
 use crate::host;
 use crate::kubectl::{Kubectl, eventually};
+use crate::resolver::OutsideResolver;
 
 /// Runs only the rows whose titles have one of these texts, which `|` separates.
 const ROWS: &str = "CORACLE_FAULT_ROWS";
@@ -96,7 +95,7 @@ fn position(victim: Victim, leader: usize) -> usize {
 }
 
 fn with_cluster(hosts: Vec<Host>, test: impl FnOnce(&mut [Host]) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let _resolver = OutsideResolver::start()?;
+    let _resolver = OutsideResolver::start((super::GATEWAY, 53))?;
     explained(hosts, |hosts| {
         for host in &*hosts {
             host.write("etc/resolv.conf", &format!("nameserver {GATEWAY}\n"))?;
