@@ -23,6 +23,8 @@ const LARGE_LIST: usize = 1 << 20;
 const READER: usize = 4 << 20;
 /// For each team, so that its stalled readers stop no other.
 const LIST_TURNS: usize = 2;
+/// For all teams together, so that their readers fit into the reserve.
+const LIST_TURNS_OF_ALL: usize = RESERVE / READER;
 /// Caches that are emptied more often than this cost time and free nothing.
 const GIVE_BACK_EVERY: Duration = Duration::from_millis(200);
 
@@ -39,11 +41,13 @@ pub struct MemoryGate {
     given_back: Mutex<Option<Instant>>,
     /// By the team that holds them or waits for them.
     list_turns: Mutex<HashMap<String, Weak<Semaphore>>>,
+    list_turns_of_all: Arc<Semaphore>,
 }
 
 impl MemoryGate {
     pub fn new(memory: Arc<dyn ProcessMemory>) -> Self {
-        Self { memory, given_back: Mutex::default(), list_turns: Mutex::default() }
+        let list_turns_of_all = Arc::new(Semaphore::new(LIST_TURNS_OF_ALL));
+        Self { memory, given_back: Mutex::default(), list_turns: Mutex::default(), list_turns_of_all }
     }
 
     /// Gives memory back if there is no room for so many bytes. Returns whether there is room then.
@@ -71,10 +75,14 @@ impl MemoryGate {
         }
 
         let patience = limits::patience(limits::deadline(query).ok());
-        match tokio::time::timeout(patience, self.turns_of(team_of(user)).acquire_owned()).await {
-            Ok(Ok(turn)) => Ok(ListTurn(Some(turn))),
-            _ => Err(limits::too_many()),
-        }
+        let turn = tokio::time::timeout(patience, self.take_turn(team_of(user))).await;
+        turn.ok().flatten().ok_or_else(limits::too_many)
+    }
+
+    async fn take_turn(&self, team: &str) -> Option<ListTurn> {
+        let of_team = self.turns_of(team).acquire_owned().await.ok()?;
+        let of_all = self.list_turns_of_all.clone().acquire_owned().await.ok()?;
+        Some(ListTurn(Some([of_team, of_all])))
     }
 
     fn turns_of(&self, team: &str) -> Arc<Semaphore> {
@@ -96,7 +104,7 @@ fn team_of(user: &str) -> &str {
 
 /// Empty while there is enough memory.
 #[derive(Default)]
-pub struct ListTurn(Option<OwnedSemaphorePermit>);
+pub struct ListTurn(Option<[OwnedSemaphorePermit; 2]>);
 
 impl ListTurn {
     /// Keeps the turn until the response is sent.
@@ -113,7 +121,30 @@ impl ListTurn {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
+
+    struct Full;
+
+    impl ProcessMemory for Full {
+        fn room(&self) -> usize {
+            0
+        }
+
+        fn give_back(&self) {}
+    }
+
+    #[test]
+    fn many_teams_together_stay_within_the_reserve() {
+        let gate = MemoryGate::new(Arc::new(Full));
+        let take = |team: usize| gate.take_turn(&team.to_string()).now_or_never().flatten();
+        let mut turns = Vec::from_iter((0..100).filter_map(take));
+        assert_eq!(turns.len() * READER, RESERVE);
+
+        turns.pop();
+        assert!(take(99).is_some());
+    }
 
     #[test]
     fn the_accounts_of_a_namespace_share_their_turns_and_other_users_do_not() {
