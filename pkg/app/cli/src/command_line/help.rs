@@ -41,7 +41,6 @@ pub(super) fn improve(cli: Command) -> Command {
                 .mut_subcommands(|inner| shortened(inner, "backup ", is_common_for_backups))
                 .after_help(AFTER_BACKUP),
             "volume" => with_short_help(with_common_commands(command)),
-            "snapshot" => command.hide(true),
             _ => command,
         };
         with_examples(command, "coracle")
@@ -139,7 +138,6 @@ mod tests {
     fn the_single_steps_of_backups_come_only_on_request() {
         let help = |line: &str| improve(Cli::command()).try_get_matches_from(line.split(' ')).unwrap_err().to_string();
         for (short, long, word) in [
-            ("--help", "backup --help", "snapshot"),
             ("volume --help", "help volume", "promote"),
             ("backup test --help", "help backup test", "--etcd-s3-bucket"),
             ("recover --help", "help recover", "--etcd-s3-bucket"),
