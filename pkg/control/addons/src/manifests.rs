@@ -53,10 +53,24 @@ enum ObjectError {
     #[error("an object needs apiVersion, kind and metadata.name")]
     Incomplete,
 
-    #[error("the cluster does not serve this kind in {0}")]
-    UnknownKind(String),
+    #[error("the cluster does not serve this kind in {api_version}{}", traefik_remedy(.api_version, .kind))]
+    UnknownKind { api_version: String, kind: String },
     #[error("{}", match .0 { kube::Error::Api(status) => status.message.clone(), other => raw::root_cause(other) })]
     Api(#[from] kube::Error),
+}
+
+/// k3s has Traefik's kinds from the start, so its users' manifests expect them.
+fn traefik_remedy(api_version: &str, kind: &str) -> String {
+    if !["traefik.io/", "traefik.containo.us/"].iter().any(|group| api_version.starts_with(group)) {
+        return String::new();
+    }
+
+    let instead = match kind {
+        "IngressRouteTCP" | "IngressRouteUDP" => "Give its Service the type LoadBalancer instead, or install",
+        "IngressRoute" => "Write an Ingress instead, or install",
+        _ => "Install",
+    };
+    format!(". {instead} the real Traefik, as docs/from-k3s.md shows")
 }
 
 /// The last attempt at a file.
@@ -267,7 +281,8 @@ async fn apply(
         None => pinned_kind(client, &wanted).await.map_err(|error| {
             let is_missing = matches!(&error, kube::Error::Api(status) if status.code == 404)
                 || matches!(error, kube::Error::Discovery(_));
-            if is_missing { ObjectError::UnknownKind(api_version.to_owned()) } else { error.into() }
+            let unknown = ObjectError::UnknownKind { api_version: api_version.to_owned(), kind: kind.to_owned() };
+            if is_missing { unknown } else { error.into() }
         })?,
     };
     let namespace = Some(object.str_at("metadata/namespace")).filter(|name| !name.is_empty()).unwrap_or("default");
@@ -278,4 +293,23 @@ async fn apply(
     kinds.insert(wanted, (resource, abilities));
     api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).unread().await?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kinds_of_traefik_have_a_remedy() {
+        for (api_version, kind, expected) in [
+            ("traefik.io/v1alpha1", "IngressRouteTCP", "type LoadBalancer"),
+            ("traefik.containo.us/v1alpha1", "IngressRouteUDP", "type LoadBalancer"),
+            ("traefik.io/v1alpha1", "IngressRoute", "an Ingress"),
+            ("traefik.io/v1alpha1", "MiddlewareTCP", "Install the real Traefik"),
+        ] {
+            let text = ObjectError::UnknownKind { api_version: api_version.into(), kind: kind.into() }.to_string();
+            assert!(text.contains(expected), "{text}");
+        }
+        assert_eq!(traefik_remedy("example.com/v1", "IngressRoute"), "");
+    }
 }
