@@ -64,6 +64,7 @@ need_scenario_packages() {
     need wireguard-go wireguard-go
     need wg wireguard-tools
     need tcpdump tcpdump
+    need pebble pebble
     need sysctl procps
     # They judge the backups of volumes.
     need restic restic

@@ -46,7 +46,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
     (2, &["scheduler-config"]),
     (2, &["drain", "node-conditions"]),
-    (3, &["built-in-pods", "reachability", "volume-api"]),
+    (3, &["acme", "built-in-pods", "reachability", "volume-api"]),
     (4, &["gateway-proxy", "volume-copy", "volume-plan"]),
     (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
     (
@@ -99,6 +99,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("age", &["offsite"]),
     ("rustic_core", &["volume-copy"]),
     ("redb", &["raft", "mvcc", "storage"]),
+    ("instant-acme", &["acme"]),
     ("axum", &["apiserver", "kubelet", "proxy", "dev-cluster", "envtest"]),
     ("rtnetlink", &["netlink"]),
     ("rcgen", &[]),
@@ -147,6 +148,7 @@ const LOOPS: &[&str] = &[
     "network-policy",
     "gateway",
     "gateway-proxy",
+    "acme",
     "virtual-ip",
 ];
 

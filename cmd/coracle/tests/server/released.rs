@@ -92,7 +92,8 @@ fn is_for_metrics(object: &Value) -> bool {
 
 /// Default and aggregated roles gain rules with newer versions; they must keep their old ones.
 fn without_new_rules(old: &mut Value, new: &mut Value) {
-    if old["kind"] != "ClusterRole" || (old["aggregationRule"].is_null() && !is_default(old)) {
+    let is_role = old["kind"] == "ClusterRole" || old["kind"] == "Role";
+    if !is_role || (old["aggregationRule"].is_null() && !is_default(old)) {
         return;
     }
     let before = old["rules"].as_array().unwrap().clone();

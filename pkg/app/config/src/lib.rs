@@ -10,6 +10,7 @@ use clap::{Args, Parser, Subcommand};
 use families::PerFamily;
 use ipnet::IpNet;
 
+mod acme;
 pub mod authentication;
 pub mod availability;
 pub mod backups;
@@ -211,6 +212,8 @@ pub struct ServerOptions {
     pub virtual_addresses: virtual_addresses::VirtualAddressOptions,
     #[command(flatten)]
     pub proxies_in_front: trusted_proxies::TrustedProxyOptions,
+    #[command(flatten)]
+    pub acme: acme::AcmeOptions,
     #[command(flatten)]
     pub authentication: authentication::AuthenticationOptions,
     #[command(flatten)]

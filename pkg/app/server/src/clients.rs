@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use agent::components::NodeClients;
 use apimachinery::UserInfo;
-use auth::bootstrap::joining::{GATEWAY_USER, NETWORK_POLICY_USER};
+use auth::bootstrap::joining::{ACME_USER, GATEWAY_USER, NETWORK_POLICY_USER};
 use client::Client;
 use http::{HeaderValue, Request, header};
 use tower::ServiceExt as _;
@@ -32,6 +32,11 @@ pub fn admin(server: &apiserver::Server) -> Client {
 /// The client of the gateway for Ingresses.
 pub fn gateway(server: &apiserver::Server) -> Client {
     in_process(server, "coracle-gateway", UserInfo::new(GATEWAY_USER, []))
+}
+
+/// The client that fetches the certificates of Ingresses.
+pub fn acme(server: &apiserver::Server) -> Client {
+    in_process(server, "coracle-acme", UserInfo::new(ACME_USER, []))
 }
 
 /// The clients of the node beside this server.

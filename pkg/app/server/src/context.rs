@@ -33,6 +33,8 @@ pub struct ServerContext {
     /// The NetworkPolicies for which the pods of DNS wait.
     pub awaited_policies: watch::Sender<std::collections::BTreeSet<client::ObjectKey>>,
     pub gateway_ports: watch::Sender<Vec<gateway::PortState>>,
+    /// The certificates that the Ingresses want, as this server's gateway sees them.
+    pub certificate_requests: watch::Sender<Arc<acme::CertificateRequests>>,
     pub copies: Arc<membership::copied_server::CopyFindings>,
     /// A server of another cluster that wants this one's virtual addresses.
     pub stranger: watch::Sender<Option<IpAddr>>,
@@ -99,6 +101,7 @@ impl ServerContext {
             failed_manifests: watch::Sender::default(),
             awaited_policies: watch::Sender::default(),
             gateway_ports: watch::Sender::default(),
+            certificate_requests: watch::Sender::default(),
             options: Arc::new(options),
         })
     }

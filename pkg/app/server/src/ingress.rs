@@ -2,9 +2,10 @@
 
 use agent::node::LocalNode;
 use client::Client;
+use client::election::{Election, lease_timings};
 use component_base::Shutdown;
 use component_base::task::supervise_to_end;
-use host::data_plane;
+use host::{data_plane, identity};
 use tokio::sync::watch;
 
 use crate::clients;
@@ -46,9 +47,44 @@ pub fn start(
         has_detour: true,
         has_routes,
         ports: context.gateway_ports.clone(),
+        acme: options.acme.acme_email.is_some().then(|| gateway::AcmeLink {
+            directory: options.acme.acme_directory.clone(),
+            requests: context.certificate_requests.clone(),
+        }),
     };
     data_plane::start(|| supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone())));
     receiver
+}
+
+/// With `acme-email`, lets this server stand for the one that orders the certificates of Ingresses.
+pub fn start_acme(
+    context: &ServerContext,
+    server: &apiserver::Server,
+    has_others: bool,
+    shutdown: &Shutdown,
+) -> anyhow::Result<()> {
+    let options = context.current_options();
+    let Some(email) = options.acme.acme_email.clone() else { return Ok(()) };
+    let identity = identity::saved_lease_identity(&options.common.data_dir.join("server/identity"))?;
+    let client = clients::acme(server);
+    let node = context.node_name.clone();
+    let requests = context.certificate_requests.subscribe();
+
+    let start = move |timings, stop: &Shutdown| {
+        let config = acme::IssuerConfig {
+            client: client.clone(),
+            election: Election::new(acme::LEASE, &identity, timings),
+            node: node.clone(),
+            email: email.clone(),
+            directory: options.acme.acme_directory.clone(),
+            requests: requests.clone(),
+            gateway_nodes: gateway::gateway_nodes(),
+        };
+        let end = stop.clone();
+        vec![supervise_to_end("acme", stop, move || acme::run(config.clone(), end.clone()))]
+    };
+    lease_timings::run_loops(clients::admin(server), has_others, apiserver::SERVER_LEASES, shutdown, start);
+    Ok(())
 }
 
 /// If no server has a gateway, removes the classes and the Service of an earlier start.

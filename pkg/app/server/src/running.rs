@@ -216,6 +216,7 @@ impl RunningServer<'_> {
             dns_service::remove_unused(&options, self.admin.clone(), shutdown);
             daemon_sets::remove_unused(&options, &self.admin, shutdown);
             ingress::remove_unused_classes(&options, self.admin.clone(), shutdown);
+            ingress::start_acme(self.context, self.server, !self.storage.is_alone(), shutdown)?;
         }
         elected_loops::start(self.context, self.server, self.node, self.storage, &self.links, shutdown)
     }

@@ -83,7 +83,9 @@ fn of_annotations(object: &Value, class: Option<&str>) -> Vec<ImportProblem> {
         let (effect, otherwise) = match found.closes_routes {
             true => (", so its routes answer 503", "remove the annotation if it protects nothing"),
             false if found.text.contains("certresolver") => {
-                (", so its hosts get a self-signed certificate", "let cert-manager issue one for spec.tls")
+                let remedy =
+                    "set it in the new cluster, as docs/https.md shows, or the hosts get a self-signed certificate";
+                return ImportProblem::of(object, found.text, remedy);
             }
             false => ("", "remove the annotation"),
         };

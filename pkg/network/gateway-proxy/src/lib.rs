@@ -57,5 +57,5 @@ pub mod variables;
 pub const HTTP_PORT: u16 = 80;
 pub const HTTPS_PORT: u16 = 443;
 
-/// The paths of cert-manager's solver. An authority asks there over HTTP and without a password.
+/// The paths of ACME challenges, the gateway's own or those of cert-manager's solver. An authority asks there over HTTP and without a password.
 pub const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";

@@ -27,6 +27,8 @@ pub enum EventNotice {
     NotServed(String),
     NoBackend(String),
     BadCertificate(String),
+    /// The Ingress asks for a certificate that may not be ordered. The text has the remedy.
+    NoCertificate(String),
     /// The values of a HelmChartConfig that only the real Traefik reads.
     ValuesIgnored(String),
     /// An older route has the path.
@@ -49,9 +51,8 @@ impl EventNotice {
                 format!("Clients will not trust the host because of the Secret in spec.tls: {why}"),
             ),
             Self::Ignored(why) => ("AnnotationIgnored", format!("A setting has no effect: {why}")),
-            Self::ValuesIgnored(names) => {
-                ("ValuesIgnored", format!("Coracle's gateway stands in for Traefik, and does not apply {names}"))
-            }
+            Self::NoCertificate(text) => ("CertificateNotOrdered", text.clone()),
+            Self::ValuesIgnored(text) => ("ValuesIgnored", format!("Coracle's gateway stands in for Traefik. {text}")),
             Self::NotServed(why) => ("NoIngressClass", format!("No controller serves this Ingress: {why}")),
             Self::Taken(why) => ("PathTaken", format!("A route gets no requests: {why}")),
             Self::TooLarge(why) => ("TooLarge", format!("The gateway leaves out {why}")),

@@ -4,6 +4,7 @@ mod forwarding;
 mod guarding;
 mod rerouting;
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use component_base::Shutdown;
 use http::header::{CONNECTION, HOST, HeaderMap, LOCATION, SET_COOKIE, UPGRADE};
 use http::request::Parts;
@@ -103,6 +105,8 @@ pub struct Proxy {
     pub identity: Arc<SourceIdentity>,
     pub trusted_proxies: TrustedProxies,
     routes: ArcSwap<Routes>,
+    /// `TOKEN.THUMBPRINT` by host.
+    challenge_answers: parking_lot::RwLock<BTreeMap<String, String>>,
     transport: Arc<BackendTransport>,
     peers: Peers,
     is_leaving: AtomicBool,
@@ -118,6 +122,7 @@ impl Proxy {
     ) -> Self {
         Self {
             routes: ArcSwap::default(),
+            challenge_answers: parking_lot::RwLock::default(),
             transport: Arc::new(BackendTransport::new(identity.clone())),
             identity,
             trusted_proxies,
@@ -135,6 +140,18 @@ impl Proxy {
     /// Replaces all routes. Requests that have their route are not affected.
     pub fn set_routes(&self, routes: Routes) {
         self.routes.store(Arc::new(routes));
+    }
+
+    pub fn set_challenge_answers(&self, answers: BTreeMap<String, String>) {
+        *self.challenge_answers.write() = answers;
+    }
+
+    /// Other tokens belong to the routes, such as those of cert-manager's solver.
+    fn answer_challenge(&self, host: &str, path: &str) -> Option<Response<ResponseBody>> {
+        let token = path.strip_prefix(ACME_CHALLENGE)?;
+        let answers = self.challenge_answers.read();
+        let answer = answers.get(host).filter(|answer| answer.split('.').next() == Some(token))?;
+        Some(Response::new(Bytes::from(answer.clone()).into()))
     }
 
     /// `None` if the site passes no TLS connection through.
@@ -169,6 +186,9 @@ impl Proxy {
         let forwarded = routes.trusted_proxies.as_ref().map(seen_by).transpose()?;
         let origin = forwarded.as_deref().unwrap_or(visitor);
         let name = host_name(host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or_default());
+        if let Some(answer) = self.answer_challenge(&name, request.uri().path()) {
+            return Ok(answer);
+        }
         let is_redirected = !origin.is_tls && routes.redirecting_port == Some(origin.site.port);
         let is_challenge = |path: &str| path.starts_with(ACME_CHALLENGE) && !leads_upwards(path);
         if is_redirected && !is_challenge(request.uri().path()) {

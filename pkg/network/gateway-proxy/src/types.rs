@@ -8,6 +8,7 @@ use component_helpers::ingress_classes::GATEWAY_MANAGER;
 use component_helpers::meta::{DetailedMeta, ObjectMeta};
 use component_helpers::services::{ServicePort, ServiceSpec, ServiceStatus};
 use k8s_openapi::ByteString;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
 use crate::protections::{SHARED_WITH, is_of_controller};
@@ -152,9 +153,25 @@ pub struct IngressTls {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Secret {
-    pub metadata: ObjectMeta,
+    pub metadata: ObjectMeta<IgnoredAny, SecretAnnotations>,
     #[serde(deserialize_with = "client::null_as_empty")]
     pub data: SecretData,
+}
+
+/// They tell who has written a certificate.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct SecretAnnotations {
+    #[serde(rename = "coracle.io/acme")]
+    pub acme_mark: Option<Box<str>>,
+    #[serde(rename = "cert-manager.io/certificate-name")]
+    certificate_name: Option<IgnoredAny>,
+}
+
+impl SecretAnnotations {
+    pub fn is_of_cert_manager(&self) -> bool {
+        self.certificate_name.is_some()
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -22,6 +22,7 @@ use gateway_proxy::traefik_routers::RouterSettings;
 use gateway_proxy::variables::VariableTemplate;
 use http::{HeaderName, Method, StatusCode};
 
+use crate::certificate_wishes::{CERT_RESOLVER, names_resolver};
 use crate::class::IngressDialect;
 use crate::service_settings::ServiceSettings;
 
@@ -102,6 +103,7 @@ impl IngressSettings {
             IngressDialect::Traefik => RouterSettings::read(&mut reader),
             _ => RouterSettings::default(),
         };
+        reader.skip(CERT_RESOLVER);
         let is_path = |text: &str| text.starts_with('/') && text != "/" && VariableTemplate::new(text).is_ok();
         let affinity = CookieAffinity::of_nginx(&mut reader);
         Self {
@@ -175,7 +177,9 @@ pub fn check_annotations(annotations: &BTreeMap<String, String>, class: Option<&
         EventNotice::Ignored(text) => Some(AnnotationProblem { text, closes_routes: false }),
         _ => None,
     };
-    notices.into_iter().filter_map(problem).collect()
+    let resolver = (class.is_some() && names_resolver(annotations))
+        .then(|| EventNotice::Ignored(format!("the annotation {CERT_RESOLVER} needs the setting acme-email")));
+    notices.into_iter().chain(resolver).filter_map(problem).collect()
 }
 
 /// Charts often have annotations for several controllers, and Traefik reads only its own. Those of ingress-nginx that
@@ -355,6 +359,7 @@ mod tests {
             "ignored nginx.ingress.kubernetes.io/limit-rate 100",
             "ignored nginx.ingress.kubernetes.io/limit-rps many",
             "ignored nginx.ingress.kubernetes.io/server-alias ~^www",
+            "silent traefik.ingress.kubernetes.io/router.tls.certresolver le",
             "silent cert-manager.io/cluster-issuer authority",
         ] {
             let [expected, key, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{line}") };

@@ -13,6 +13,8 @@
 mod annotations;
 mod backends;
 mod budget;
+mod certificate_wishes;
+mod challenge_answers;
 mod changes;
 mod class;
 mod compile;
@@ -24,6 +26,7 @@ mod host_aliases;
 mod host_owners;
 mod host_ports;
 mod host_settings;
+mod ingress_certificates;
 mod ingress_routes;
 mod ingress_rules;
 mod isolation;
@@ -46,6 +49,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use acme::CertificateRequests;
 use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::task::supervise;
@@ -59,7 +63,7 @@ use tokio::sync::watch;
 pub use crate::annotations::{AnnotationProblem, check_annotations};
 pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
-pub use crate::own_service::ABSENCE_LABEL;
+pub use crate::own_service::{ABSENCE_LABEL, gateway_nodes};
 pub use crate::service_state::{PortState, unserved_ingresses};
 use crate::sync::{IngressPorts, RouteController};
 pub use gateway_proxy::ranges::parse_range;
@@ -99,6 +103,17 @@ pub struct Config {
     pub has_routes: watch::Sender<bool>,
     /// Is told the ports that the routes need.
     pub ports: watch::Sender<Vec<PortState>>,
+    /// `None` if the cluster fetches no certificates.
+    pub acme: Option<AcmeLink>,
+}
+
+/// The gateway's side of fetching certificates.
+#[derive(Clone)]
+pub struct AcmeLink {
+    /// The URL of the CA's directory.
+    pub directory: String,
+    /// Is told the certificates that Ingresses want.
+    pub requests: watch::Sender<Arc<CertificateRequests>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -142,6 +157,14 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     supervise("gateway Service", &tasks.own, move || {
         own_service::run(informers.clone(), config.wants_load_balancer, shared_ports.clone())
     });
+    if config.acme.is_some() {
+        // A saved copy would only have old answers.
+        let informers = Informers::new(config.informers.client().clone(), tasks.own.clone());
+        let (proxy, node, ports) = (proxy.clone(), config.node.clone(), config.ports.subscribe());
+        supervise("ACME challenges", &tasks.own, move || {
+            challenge_answers::run(informers.clone(), proxy.clone(), node.clone(), ports.clone(), ingress_ports.http)
+        });
+    }
     let serving = async {
         if let Some(pod) = &config.pod {
             built_in_pods::first_lookup(pod).await;
@@ -156,6 +179,7 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     let outcome = shutdown.race(serving).await;
     config.has_routes.send_replace(false);
     config.ports.send_replace(Vec::new());
+    sync.request_certificates(CertificateRequests::default());
     let sites = sync.open_sites();
     if config.has_detour && !sites.is_empty() {
         let needs_addresses = sync.has_address_lists || !config.trusted_proxies.is_empty();

@@ -20,11 +20,17 @@ pub struct PortState {
 }
 
 /// The ports that cannot be opened, and those at which clients come to the node. A firewall may close the one for HTTPS
-/// if no Ingress has TLS, and the one for HTTP if all have.
-pub fn port_states(ports: &ListeningPorts, ingresses: &[Arc<Ingress>], http: u16, https: u16) -> Vec<PortState> {
+/// if no Ingress has TLS, and the one for HTTP if all have. ACME needs both.
+pub fn port_states(
+    ports: &ListeningPorts,
+    ingresses: &[Arc<Ingress>],
+    uses_acme: bool,
+    http: u16,
+    https: u16,
+) -> Vec<PortState> {
     let all_are =
         |is_plain: bool| !ingresses.is_empty() && ingresses.iter().all(|it| it.spec.tls.is_empty() == is_plain);
-    let is_optional = |port: u16| (port == https && all_are(true)) || (port == http && all_are(false));
+    let is_optional = |port: u16| !uses_acme && ((port == https && all_are(true)) || (port == http && all_are(false)));
     let open = ports.open_sites().into_iter().filter(|site| site.own.is_none() && !is_optional(site.port));
 
     let mut states: Vec<_> = open.map(|site| PortState { port: site.port, failure: None }).collect();

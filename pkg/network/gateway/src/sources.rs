@@ -79,6 +79,7 @@ impl IngressSources {
         let aliases = services.store().index("alias", move |service: &Service| {
             alias_of(service, &domain).map(|key| key.to_string().into()).into_iter().collect()
         });
+        let has_acme = config.acme.is_some();
         let handlers = (
             on_change(&services, pending, |changes, change| {
                 let facts = [&change.old, &change.new].map(|side| side.as_ref().map(|s| (&s.spec, &s.status)));
@@ -93,9 +94,11 @@ impl IngressSources {
                 let keys = slices.filter_map(|slice| Some(ObjectKey::new(&slice.metadata.namespace, slice.service()?)));
                 changes.services.extend(keys);
             }),
-            on_change(&secrets, pending, |changes, change| {
+            on_change(&secrets, pending, move |changes, change| {
                 let mut secrets = change.old.iter().chain(&change.new);
                 changes.routes |= secrets.any(|secret| !secret.data.is_empty());
+                // Even an empty Secret keeps a certificate from being ordered.
+                changes.routes |= has_acme && (change.old.is_none() || change.new.is_none());
             }),
         );
         let cluster_domain = cluster_domain.to_owned();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use acme::CertificateRequests;
 use client::{Handler, Informer, ObjectChange, ObjectKey, WatchScope};
 use component_helpers::ingress_classes::{AbsentController, IngressClass};
 use gateway_proxy::backend::{Backend, BackendPort};
@@ -24,12 +25,13 @@ use crate::backends::Backends;
 use crate::budget::{RouteBudget, ingress_size};
 use crate::changes::{PendingChanges, on_change};
 use crate::class::{OwnClasses, find_missing_class};
-use crate::compile::{find_tls_hosts, sort_by_age};
+use crate::compile::sort_by_age;
 use crate::default_certificate;
 use crate::destinations::ReferenceUse;
 use crate::gateway_api::{self, GatewayApi, GatewayApiSnapshot, GatewayPlan, GatewayPlanInputs, Patches, PortUse};
 use crate::host_aliases;
 use crate::host_owners::HostOwners;
+use crate::ingress_certificates;
 use crate::ingress_routes::IngressRoutes;
 use crate::ingress_rules::CompiledAnnotationCache;
 use crate::path_routes::ServedIngresses;
@@ -208,7 +210,7 @@ impl RouteController {
             traefik_closure: values.closure.as_deref(),
             traefik_ranges: (!values.source_ranges.is_empty()).then(|| Arc::new(ranges)),
         };
-        self.add_ingresses(&served, &mut routes, &mut sites, &mut findings);
+        let requests = self.add_ingresses(&served, &mut routes, &mut sites, &mut findings);
         for ingress in &others {
             findings.add(ingress, find_missing_class(ingress, &classes).map(EventNotice::NotServed));
         }
@@ -231,7 +233,8 @@ impl RouteController {
         }
         self.ports.set(sites).await?;
         let IngressPorts { http, https } = self.ingress_ports;
-        self.config.ports.send_replace(port_states(&self.ports, &ingresses, http, https));
+        self.config.ports.send_replace(port_states(&self.ports, &ingresses, !requests.wanted.is_empty(), http, https));
+        self.request_certificates(requests);
         if let (Some(snapshot), Some(plan)) = (&snapshot, &plan) {
             self.gateway_api.publish(snapshot, plan, self.ports.failed());
         }
@@ -280,7 +283,7 @@ impl RouteController {
             return TraefikValues::default();
         };
         let values = TraefikValues::read(&config);
-        let notice = (!values.ignored.is_empty()).then(|| EventNotice::ValuesIgnored(values.ignored.join(", ")));
+        let notice = values.describe_ignored().map(EventNotice::ValuesIgnored);
         findings.add_for("helm.cattle.io/v1", "HelmChartConfig", &config.metadata, notice);
         values
     }
@@ -303,30 +306,32 @@ impl RouteController {
         routes: &mut HashMap<ListenerAddress, PortRoutes>,
         sites: &mut BTreeMap<ListenerAddress, Option<ServerNames>>,
         findings: &mut PendingNotices,
-    ) {
+    ) -> CertificateRequests {
         self.has_address_lists = false;
         let ingresses = served.all;
-        let Some(sources) = self.sources.as_ref().filter(|_| !ingresses.is_empty()) else { return };
+        let Some(sources) = self.sources.as_ref().filter(|_| !ingresses.is_empty()) else {
+            return CertificateRequests::default();
+        };
         let IngressPorts { http, https } = self.ingress_ports;
         let [http, https] = [http, https].map(ListenerAddress::shared);
         let built = IngressRoutes::new(served, sources, &mut self.backends, &mut self.prepared, findings);
         self.has_address_lists = built.has_address_lists;
         routes.extend([(http, built.http), (https, built.https)]);
-        let mut hosts = find_tls_hosts(ingresses);
+
+        let directory = self.config.acme.as_ref().map(|acme| acme.directory.as_str());
         let fallback = self.self_signed.clone();
-        let find = |secret: &ObjectKey| sources.secrets.get_key(secret);
-        hosts.retain(|(_, secret)| self.certificates.get(secret, find(secret).as_deref()).is_ok());
-        served.owners.keep_own_certificates(&mut hosts);
-        let mut names = ServerNames::of_ingresses(&hosts, fallback, &mut self.certificates, find);
+        let (mut names, requests) =
+            ingress_certificates::find(served, &sources.secrets, &mut self.certificates, fallback, directory, findings);
         // A Gateway may have the right certificate.
         names.fallback.take_if(|_| self.is_partial);
-        hosts.retain(|(host, secret)| served.owners.namespace_of(host).is_some_and(|owner| owner != secret.namespace));
-        names.hosts_of_guests.extend(hosts.into_iter().map(|(host, _)| host));
         sites.extend([(http, None), (https, Some(names))]);
-        for ingress in ingresses {
-            let hosts = find_tls_hosts(std::slice::from_ref(ingress));
-            let faults = hosts.iter().filter_map(|(host, secret)| self.certificates.find_fault(secret, host));
-            findings.add(ingress, faults.map(EventNotice::BadCertificate));
+        // The unread route of a Gateway may own a host.
+        if self.is_partial { CertificateRequests::default() } else { requests }
+    }
+
+    pub fn request_certificates(&self, requests: CertificateRequests) {
+        if let Some(acme) = self.config.acme.as_ref().filter(|acme| **acme.requests.borrow() != requests) {
+            acme.requests.send_replace(Arc::new(requests));
         }
     }
 

@@ -91,6 +91,26 @@ impl TraefikValues {
         values
     }
 
+    /// What to do instead comes first, because an Event may cut a long list of values.
+    pub fn describe_ignored(&self) -> Option<String> {
+        let keys = || self.ignored.iter().map(|name| name.to_ascii_lowercase());
+        let is_further_port = |key: String| {
+            let port = key.strip_prefix("ports.").or(key.strip_prefix("--entrypoints."));
+            port.is_some_and(|port| !port.starts_with("web"))
+        };
+
+        let mut text = String::new();
+        if keys().any(is_further_port) {
+            text.push_str("Instead of a further port, give your Service the type LoadBalancer. ");
+        }
+        if keys().any(|key| key.contains("certificatesresolvers.") || key.starts_with("certresolvers.")) {
+            text.push_str("Instead of a resolver, run `coracle settings set acme-email=you@example.com`. ");
+        }
+        let names = self.ignored.join(", ");
+        (!names.is_empty())
+            .then(|| format!("{text}Only the real Traefik, which docs/from-k3s.md installs, applies {names}"))
+    }
+
     /// Values that the gateway cannot read may hold a protection.
     fn close_for(&mut self, unread: &str) {
         self.closure = Some(format!("the gateway cannot read all values of the HelmChartConfig traefik: {unread}"));
@@ -150,6 +170,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn ignored_values_have_a_remedy() {
+        for (content, remedy) in [
+            ("ports: {broker: {port: 1883}}", "Instead of a further port, give your Service the type LoadBalancer"),
+            ("additionalArguments: ['--certificatesResolvers.le.acme.email=a@b']", "Instead of a resolver"),
+            ("ports: {web: {port: 8000}}", "Only the real Traefik"),
+        ] {
+            let config = serde_json::from_value(json!({ "spec": { "valuesContent": content } })).unwrap();
+            let text = TraefikValues::read(&config).describe_ignored().unwrap();
+            assert!(text.starts_with(remedy), "{text}");
+        }
+    }
 
     #[test]
     fn redirects_and_proxies_apply_and_protections_close() {

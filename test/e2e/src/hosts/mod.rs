@@ -4,6 +4,7 @@
 //! `/var/lib/coracle` and `/etc/coracle` are directories of the host, and `/run` starts empty. The test sees the hosts'
 //! processes and can kill or pause them.
 
+mod acme;
 mod add_ons;
 mod address_flags;
 mod addresses;

@@ -32,12 +32,14 @@ pub const CORE: &[(&str, Scenario)] = &[
     ("servers_leave_and_come_back", joining::servers_leave_and_come_back),
     ("spares_follow_an_agent", super::spares::follow_an_agent),
     ("a_tunnel_carries_streams", super::tunnels::carry_streams),
+    ("an_ingress_gets_a_certificate", super::acme::issued),
     ("three_servers_compare_their_stores", store::compared),
 ];
 
 /// `hack/test --long` runs these: huge requests, installation, other networks and topologies, and more outages.
 pub const LONG: &[(&str, Scenario)] = &[
     ("an_editor_harms_no_other_team", super::growth::teams::stay_apart),
+    ("certificates_of_ingresses_are_renewed", super::acme::renewed),
     ("nodes_judge_by_results", super::partial_faults::results::are_judged),
     ("partial_faults_of_links_are_named", super::partial_faults::of_links),
     ("partial_faults_of_ports_are_named", super::partial_faults::of_ports),

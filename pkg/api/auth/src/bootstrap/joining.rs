@@ -14,6 +14,9 @@ pub const NETWORK_POLICY_USER: &str = "system:coracle:network-policy";
 /// The user of the gateway beside a server. Agents have none: it reads the Secrets with the certificates of hosts.
 pub const GATEWAY_USER: &str = "system:coracle:gateway";
 
+/// The user that fetches the certificates of Ingresses. Unlike the gateway, it may write Secrets.
+pub const ACME_USER: &str = "system:coracle:acme";
+
 const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 const JOINERS: BindingSubject = BindingSubject::Group(NODE_TOKENS);
@@ -65,6 +68,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
             EVENTS,
         ],
     ),
+    role("coracle:acme", &[("create,get,update", "", "secrets", ""), ("list,watch", "", "nodes", ""), EVENTS]),
     role(
         "coracle:local-path-provisioner",
         &[
@@ -137,6 +141,7 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
     // Policies name pods of the whole cluster, and every node enforces them for its own.
     bound("coracle:network-policy", "coracle:network-policy", &[NODES, BindingSubject::User(NETWORK_POLICY_USER)]),
     bound("coracle:gateway", "coracle:gateway", &[BindingSubject::User(GATEWAY_USER)]),
+    bound("coracle:acme", "coracle:acme", &[BindingSubject::User(ACME_USER)]),
 ];
 
 /// In `kube-system`.
@@ -154,6 +159,17 @@ pub const ROLES: &[RoleRow] = &[
             ("patch", "", "services", "coracle-gateway"),
             ("create", "discovery.k8s.io", "endpointslices", ""),
             ("patch", "discovery.k8s.io", "endpointslices", "coracle-gateway-ipv4,coracle-gateway-ipv6"),
+            ("list,patch,watch", "", "configmaps", "coracle-acme-challenges"),
+        ],
+    ),
+    role(
+        "coracle:acme",
+        &[
+            ("list,watch", "", "secrets", ""),
+            ("create", "", "configmaps", ""),
+            ("list,patch,watch", "", "configmaps", "coracle-acme-challenges"),
+            ("create", "coordination.k8s.io", "leases", ""),
+            ("get,list,update,watch", "coordination.k8s.io", "leases", "coracle-acme"),
         ],
     ),
     role("coracle:dns", &[("get,list,watch", "", "configmaps", "coredns-custom")]),
@@ -166,6 +182,7 @@ pub const BINDINGS: &[BindingRow] = &[
     bound("coracle:local-path-provisioner", "coracle:local-path-provisioner", &[LOCAL_PATH, MANAGER]),
     bound("coracle:volume-copy-controller", "coracle:volume-copy-controller", &[VOLUME_COPIES, MANAGER]),
     bound("coracle:gateway", "coracle:gateway", &[BindingSubject::User(GATEWAY_USER)]),
+    bound("coracle:acme", "coracle:acme", &[BindingSubject::User(ACME_USER)]),
     bound("coracle:dns", "coracle:dns", &[NODES, BindingSubject::Account("kube-system", "coredns")]),
     bound("coracle:node-identity", "coracle:node-identity", &[CERTIFICATES, MANAGER]),
 ];

@@ -23,6 +23,7 @@ pub struct ServerFindings {
     /// The addresses at which its gateway should accept anybody.
     pub gateway: Vec<SocketAddr>,
     pub lacks_gateway: bool,
+    pub certificate_requests: acme::CertificateRequests,
     pub keys: ServerReport,
     pub problems: Vec<Problem>,
 }

@@ -1,6 +1,7 @@
 //! The problems that only the servers can find. Each server looks when it is asked, so nothing runs in between.
 
 mod findings;
+mod ingress_certificates;
 mod ingresses;
 pub mod metrics;
 mod recoveries;
@@ -114,6 +115,7 @@ impl ServerProblems {
         ServerFindings {
             time: Timestamp::now().as_second(),
             api: (!options.disable_apiserver).then_some(api),
+            certificate_requests: (**self.context.certificate_requests.borrow()).clone(),
             keys: self.rotations.own_report(),
             problems,
             ..ServerFindings::default()
@@ -148,6 +150,13 @@ impl ServerProblems {
         {
             let has_gateway = servers.iter().any(|it| !it.findings.as_ref().is_ok_and(|own| own.lacks_gateway));
             problems.extend(ingresses::unserved(admin, has_gateway).await);
+
+            let answers = servers.iter().filter_map(|it| it.findings.as_ref().ok());
+            let requests = answers.map(|own| &own.certificate_requests).find(|requests| !requests.is_empty());
+            if let Some(requests) = requests {
+                let options = self.context.current_options();
+                problems.extend(ingress_certificates::missing(admin, &options.acme.acme_directory, requests).await);
+            }
         }
         problems
     }

@@ -45,6 +45,7 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
         },
         redirects_to_https: false,
         default_certificate: None,
+        acme: None,
         peers: Peers::default(),
         has_detour: false,
         ports: tokio::sync::watch::Sender::default(),
