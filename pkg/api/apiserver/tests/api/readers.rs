@@ -1,6 +1,6 @@
 //! Readers of much data: what they get, and how much memory they hold while they do not read.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api_fixture::{Api, MAPS};
 use apimachinery::GroupVersionKind;
@@ -29,8 +29,8 @@ const VIEWS: [&str; 3] = ["", ";as=Table;v=v1;g=meta.k8s.io", ";as=PartialObject
 const OBJECTS: usize = 80;
 const OBJECT_BYTES: usize = 50_000;
 const READERS: usize = 50;
-/// A megabyte of items, and a chunk. A copy of the collection is three times as much.
-const READER_BYTES: usize = 1_400_000;
+/// A megabyte of items, a chunk, and room for the shared caches that fill meanwhile. A copy of the collection has 4 MB.
+const READER_BYTES: usize = 1_700_000;
 
 async fn api_with(collections: &[&str]) -> Api {
     let keys = SecretKeys::default();
@@ -55,11 +55,15 @@ async fn api_with(collections: &[&str]) -> Api {
     api
 }
 
-/// The bytes that each of 50 readers holds after its first chunk. All tasks run on this thread, where they are counted.
+/// The bytes that the median of 50 readers holds after its first chunk. All tasks run on this thread, where they are counted.
 fn held_by_a_reader(runtime: &tokio::runtime::Runtime, api: &Api, path: &str, accept: &str) -> Option<usize> {
+    static READERS_SO_FAR: AtomicUsize = AtomicUsize::new(0);
     let stall = || {
         runtime.block_on(async {
-            let request = api.request("GET", path).header("accept", accept).body(Full::default()).unwrap();
+            // After a slow request, the next ones of that user would run on other threads.
+            let user = format!("reader-{}", READERS_SO_FAR.fetch_add(1, Ordering::Relaxed));
+            let request = api.request("GET", path).header("accept", accept).header("impersonate-user", user);
+            let request = request.header("impersonate-group", "system:masters").body(Full::default()).unwrap();
             let mut response = Some(api.send(request).await).filter(|response| response.status() != 406)?;
             assert_eq!(response.status(), 200);
             response.body_mut().frame().await.unwrap().unwrap();
@@ -69,9 +73,14 @@ fn held_by_a_reader(runtime: &tokio::runtime::Runtime, api: &Api, path: &str, ac
     // The first reader fills the caches that all share.
     let mut readers = vec![stall()?];
     // Each further reader holds the same, and costs CPU time in a build without optimisation.
-    let count = if accept == JSON || accept == PROTOBUF { READERS } else { 2 };
-    let held = allocation_counter::measure(|| readers.extend((0..count).filter_map(|_| stall()))).bytes_current;
-    Some(usize::try_from(held).unwrap_or(0) / count)
+    let count = if accept == JSON || accept == PROTOBUF { READERS } else { 3 };
+    let mut held =
+        Vec::from_iter((0..count).map(|_| allocation_counter::measure(|| readers.extend(stall())).bytes_current));
+    println!("{path} as {accept}: {held:?}");
+
+    // The server's own loops run on this thread too, at times that depend on the machine.
+    held.sort_unstable();
+    Some(usize::try_from(held[count / 2]).unwrap_or(0))
 }
 
 fn stalled_readers_hold_little(filled: &str, paths: &[&str]) {
