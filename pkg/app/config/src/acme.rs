@@ -29,7 +29,7 @@ fn parse_email(text: &str) -> Result<String, &'static str> {
 
 fn parse_directory(text: &str) -> Result<String, &'static str> {
     let is_valid = text.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some("https"));
-    is_valid.then(|| text.to_owned()).ok_or("not a URL such as https://ca.example/directory")
+    is_valid.then(|| text.to_owned()).ok_or("not an HTTPS URL such as https://ca.example/directory")
 }
 
 #[cfg(test)]

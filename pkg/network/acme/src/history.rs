@@ -24,6 +24,8 @@ const WAIT_MAX: i64 = 8 * DAY;
 const HOSTS_MAX: usize = 1000;
 const HOSTS_OF_NAMESPACE_MAX: usize = 200;
 const CAUSE_BYTES_MAX: usize = 300;
+/// The start of the stored cause if the CA did not get the answer to its challenge.
+pub const NOT_VALIDATED: &str = "the CA cannot validate it";
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -126,6 +128,11 @@ impl OrderHistory {
 
     pub fn failures(&self, host: &str) -> u32 {
         self.hosts.get(host).map_or(0, |known| known.failures)
+    }
+
+    /// Whether the host has a certificate that the gateway may not have read yet.
+    pub fn was_just_issued(&self, host: &str, now: i64) -> bool {
+        self.hosts.get(host).is_some_and(|known| known.failures == 0 && known.retry_at > now)
     }
 
     pub fn obstacle(&self, namespace: &str, host: &str, now: i64) -> Option<Obstacle<'_>> {

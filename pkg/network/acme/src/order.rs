@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::challenges::{ChallengeAnswers, ChallengeBoard};
-use crate::history::{OrderFailure, PlannedOrder};
+use crate::history::{NOT_VALIDATED, OrderFailure, PlannedOrder};
 use crate::requests::{CertificateRequests, StoredCertificate};
 use crate::secrets::{self, SecretError, TlsContents};
 use crate::transport::{AskedPauses, CaTransport};
@@ -36,7 +36,7 @@ enum OrderError {
     #[error("{}", explain(.0))]
     Ca(#[from] instant_acme::Error),
     /// With the cause for each host that has failed.
-    #[error("the CA cannot validate it")]
+    #[error("{NOT_VALIDATED}")]
     Validation(BTreeMap<String, String>),
     #[error("the CA offers no HTTP-01 challenge")]
     NoChallenge,
@@ -213,7 +213,7 @@ async fn wait_for_result(
     }
 
     let problem = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref());
-    let cause = format!("the CA cannot validate it: {}", problem.map_or("it has no result in time", detail));
+    let cause = format!("{NOT_VALIDATED}: {}", problem.map_or("it has no result in time", detail));
     Ok((authorization.status != AuthorizationStatus::Valid).then_some(cause))
 }
 

@@ -5,7 +5,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use crate::history::{ORDERS_PER_HOUR, Obstacle, OrderHistory, PlannedOrder};
+use crate::history::{NOT_VALIDATED, ORDERS_PER_HOUR, Obstacle, OrderHistory, PlannedOrder};
 use crate::requests::{CertificateRequest, MissingCertificate, time_text};
 
 /// How many orders run at a time.
@@ -51,7 +51,10 @@ fn needs_order(request: &CertificateRequest, now: i64) -> bool {
 fn choose_hosts(request: &CertificateRequest, history: &OrderHistory, now: i64) -> Option<Vec<String>> {
     let (free, waiting): (Vec<_>, Vec<_>) =
         request.hosts.keys().cloned().partition(|host| history.free_at(&request.namespace, host) <= now);
-    let would_lose = |host: &String| request.certificate_of(host).is_some_and(|stored| now < stored.parting_time());
+    let would_lose = |host: &String| {
+        history.was_just_issued(host, now)
+            || request.certificate_of(host).is_some_and(|stored| now < stored.parting_time())
+    };
 
     (free.iter().any(|host| is_due(request, host, now)) && !waiting.iter().any(would_lose)).then_some(free)
 }
@@ -110,12 +113,15 @@ impl HostDelay<'_> {
     pub fn remedy(&self) -> String {
         let retry = format!("Coracle tries again at {}.", time_text(self.free_at));
         match self.obstacle {
-            None => "An order takes some seconds. If this lasts, mend the other hosts of its Secret, \
-                     and look for `acme` in the servers' logs."
+            None => "An order takes up to a minute. If this lasts, look for failing hosts in the same Secret, \
+                     and for `acme` in the servers' logs."
                 .to_owned(),
+            Some(Obstacle::Failure(cause)) if cause.starts_with(NOT_VALIDATED) => {
+                format!("The CA must reach a server at http://{}/ on port 80. {retry}", self.host)
+            }
             Some(Obstacle::Failure(_)) => format!(
-                "The servers must reach the CA, and the CA must reach them at http://{}/ on port 80. {retry}",
-                self.host
+                "Check the setting acme-directory. The servers must reach that CA, and trust it through their \
+                 machine's CAs or SSL_CERT_FILE. {retry}"
             ),
             Some(_) => retry,
         }

@@ -36,6 +36,12 @@ fn asks(ingress: &Ingress) -> bool {
     (has_flag || names_resolver(annotations)) && !is_of_cert_manager(ingress)
 }
 
+/// For a value such as `yes`, which cert-manager does not take either.
+pub fn find_unreadable_wish(ingress: &Ingress) -> Option<EventNotice> {
+    let value = ingress.metadata.annotations.get(TLS_ACME).filter(|value| flag(value.trim()).is_none())?;
+    Some(EventNotice::NoCertificate(format!("{TLS_ACME} must be \"true\" or \"false\", not {value:?}")))
+}
+
 /// The hosts that an Ingress asks for without naming a Secret. Traefik takes all hosts of the rules; `tls-acme` takes
 /// them only if `spec.tls` chooses none.
 fn hosts_without_secret(ingress: &Ingress) -> Vec<String> {

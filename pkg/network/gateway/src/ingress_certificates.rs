@@ -10,7 +10,7 @@ use gateway_proxy::notices::{EventNotice, PendingNotices};
 use gateway_proxy::types::Secret;
 use rustls::sign::CertifiedKey;
 
-use crate::certificate_wishes::CertificateWishes;
+use crate::certificate_wishes::{CertificateWishes, find_unreadable_wish};
 use crate::compile::find_tls_hosts;
 use crate::path_routes::ServedIngresses;
 
@@ -47,7 +47,7 @@ pub fn find(
         let mut hosts = find_tls_hosts(std::slice::from_ref(ingress));
         hosts.retain(|(_, secret)| !ordered.contains(secret) || find(secret).is_some());
         let faults = hosts.iter().filter_map(|(host, secret)| cache.find_fault(secret, host));
-        findings.add(ingress, faults.map(EventNotice::BadCertificate));
+        findings.add(ingress, faults.map(EventNotice::BadCertificate).chain(find_unreadable_wish(ingress)));
     }
     (names, judged.requests)
 }

@@ -33,7 +33,7 @@ pub const RESET_FLAG: &str = "reset-flag";
 
 /// Leases of servers and control loops. Their holders are gone after a restore.
 const STALE: &str = "/registry/coordination.k8s.io/leases/kube-system/";
-const STALE_NAMES: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
+const STALE_NAMES: [&str; 3] = ["kube-scheduler", "kube-controller-manager", "coracle-acme"];
 const STALE_PREFIX: &str = "apiserver-";
 
 /// The result of a restore or reset.

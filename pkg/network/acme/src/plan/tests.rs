@@ -94,6 +94,18 @@ impl World {
 }
 
 #[test]
+fn a_second_host_does_not_take_the_secret_from_one_that_was_just_issued() {
+    let mut world = World::new(&["a"]);
+    world.play(1);
+    // The gateway reads the second Ingress before the new Secret.
+    world.requests[0].hosts.insert("b".to_owned(), Vec::new());
+    world.requests[0].stored = None;
+    world.play(HOUR);
+
+    assert_eq!(Vec::from_iter(world.orders.iter().map(|order| order.hosts.join(" "))), ["a", "a b"]);
+}
+
+#[test]
 fn a_certificate_is_renewed_with_a_third_of_its_time_left() {
     let mut world = World::new(&["a b"]);
     assert_eq!(world.messages(), ["a has no certificate yet", "b has no certificate yet"]);

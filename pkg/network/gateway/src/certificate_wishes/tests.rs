@@ -43,6 +43,15 @@ fn judge(ingresses: &[Arc<Ingress>], directory: Option<&str>) -> (String, String
 }
 
 #[test]
+fn a_value_that_is_no_boolean_gets_an_event() {
+    let has_event = |value| {
+        let all = ingresses(&format!("n/x nginx Prefix:a/ one tls kubernetes.io/tls-acme={value}"));
+        find_unreadable_wish(&all[0]).is_some()
+    };
+    assert_eq!(["yes", "True", "false"].map(has_event), [true, false, false]);
+}
+
+#[test]
 fn a_namespace_gets_certificates_for_its_own_hosts_and_secrets() {
     for (lines, wanted, event) in [
         ("n/x nginx Prefix:a/ one tls", "", ""),

@@ -33,6 +33,7 @@ impl Site {
             format!("{LEASES}/kube-system/apiserver-old"),
             format!("{LEASES}/kube-system/kube-scheduler"),
             format!("{LEASES}/kube-system/kube-controller-manager"),
+            format!("{LEASES}/kube-system/coracle-acme"),
             format!("{LEASES}/kube-system/somebody-else"),
             format!("{LEASES}/default/kube-scheduler"),
         ];
