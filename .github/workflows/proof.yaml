@@ -33,8 +33,8 @@ jobs:
           name: proof
           path: |
             build/prove/*.log
-            docs/proof.md
-            docs/conformance.md
+            docs/reference/proof.md
+            docs/reference/conformance.md
             test/results/suites.tsv
 
   # Only this job may write, and it runs no test.

@@ -10,7 +10,7 @@
 #   note      what was unusual about the run
 results=test/results/suites.tsv
 columns=$'row\tresult\tattempt\ttested\tversion\tcommit\tcheckout\ttime\tseconds\tcounts\tcauses\tnote'
-table=docs/proof.md
+table=docs/reference/proof.md
 logs=build/prove
 
 is_in_gate() { [[ " ${gate[*]} " = *" $1 "* ]]; }

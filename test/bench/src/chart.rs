@@ -22,7 +22,7 @@ pub struct Options {
     #[arg(required = true)]
     runs: Vec<PathBuf>,
     /// File for the chart
-    #[arg(long, default_value = "docs/benchmarks.svg")]
+    #[arg(long, default_value = "docs/reference/benchmarks.svg")]
     output: PathBuf,
 }
 

@@ -49,7 +49,7 @@ fn a_release_has_every_file_that_its_manual_links() {
             broken.extend(missing.map(|file| format!("{}: {file}", path.display())));
         }
     }
-    assert!(release.path().join("docs/outage.svg").exists());
+    assert!(release.path().join("docs/reference/outage.svg").exists());
     assert!(broken.is_empty(), "add these to hack/package/manual: {broken:#?}");
 }
 

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 /// Makes the repository and a release of its commit. `pack TEXT` makes a release whose binary has this text.
 /// Without a gate, `hack/prove` runs all rows.
 const SET_UP: &str = r#"
-mkdir -p hack bin docs test/results && cp -r "$ROOT"/hack/{prove,lib} hack && cp "$ROOT/docs/proof.md" docs
+mkdir -p hack bin docs/reference test/results && cp -r "$ROOT"/hack/{prove,lib} hack && cp "$ROOT/docs/reference/proof.md" docs/reference
 printf 'suites=() gate=()\n%s\n' "$SUITES" >>hack/lib/suites.sh
 ln -s /bin/true hack/figures
 echo 'version = "1.0.0"' >Cargo.toml
@@ -90,7 +90,7 @@ fn passed_rows_stay_and_failed_ones_run_again_only_on_request() {
     let failed = ["| good | passed | binary |", "| bad | failed |", "    FAIL one: wrong", "not passed: bad\n"];
     checkout.expect("hack/prove", false, &failed);
     checkout.expect("touch mended; hack/prove", false, &failed);
-    checkout.expect("hack/prove --retry >said; cat docs/proof.md", true, &["| bad | passed at attempt 2 |"]);
+    checkout.expect("hack/prove --retry >said; cat docs/reference/proof.md", true, &["| bad | passed at attempt 2 |"]);
     assert_eq!(checkout.read("ran"), "good\nbad\nbad\n");
 }
 
@@ -101,7 +101,7 @@ fn a_failure_outlives_later_attempts() {
            grep mended state || { echo "FAIL kills with seed 7 (1.0 s, 1/1): slow: late in $PWD/a"; false; }'"#,
     );
     checkout.expect("echo broken >state; hack/prove", false, &["the record of one is in build/failures/"]);
-    let later = "echo mended >state; hack/prove --retry; hack/prove --again; cat docs/proof.md";
+    let later = "echo mended >state; hack/prove --retry; hack/prove --again; cat docs/reference/proof.md";
     checkout.expect(later, true, &["| one | 1, failed |", "`kills with seed 7: slow: late in a`"]);
     let record = ["verdict: slow\nseed: 7\n", "repeat: hack/prove --retry one\n", "\nFAIL kills", "\nbroken\n"];
     checkout.expect("cat build/failures/*/{record.txt,output.log,*/a/coracle.log}", true, &record);
@@ -116,7 +116,7 @@ fn a_row_that_skips_everything_or_an_upgrade_has_not_passed() {
     );
     let failed = "not passed: all old input bad\n";
     checkout.expect("hack/prove --main", false, &["| all | skipped |", "| old | skipped |", failed]);
-    checkout.expect("cat docs/proof.md", true, &["`b: skipped: the upgrade`", "`bad: wrong: why`"]);
+    checkout.expect("cat docs/reference/proof.md", true, &["`b: skipped: the upgrade`", "`bad: wrong: why`"]);
     let unrecorded = "for part in common suites results verdicts; do . hack/lib/$part.sh; done; run_suites";
     checkout.expect(unrecorded, false, &[failed]);
 }
@@ -127,7 +127,11 @@ fn a_build_of_the_source_neither_satisfies_the_gate_nor_replaces_its_result() {
     let script = "export BUILT=yes SEED=3; for _ in 1 2; do hack/prove --main --dist nowhere one; hack/prove; done";
     checkout.expect(script, true, &[]);
     assert_eq!(checkout.read("ran"), "yes 3\nno none\nyes 3\n");
-    checkout.expect("cat docs/proof.md", true, &["| one | passed | source, SEED=3 |", "| one | passed | binary |"]);
+    checkout.expect(
+        "cat docs/reference/proof.md",
+        true,
+        &["| one | passed | source, SEED=3 |", "| one | passed | binary |"],
+    );
 }
 
 #[test]
@@ -137,7 +141,7 @@ fn different_rows_run_side_by_side() {
            suite b binary 1 '' '[ "$(grep -cvxe "$CORACLE_WORK_DIR" -e "$PORT" pipe)" = 2 ]'"#,
     );
     checkout.expect("mkfifo pipe; hack/prove a & hack/prove b; wait $!", true, &[]);
-    checkout.expect("cat docs/proof.md", true, &["| a | passed |", "| b | passed |"]);
+    checkout.expect("cat docs/reference/proof.md", true, &["| a | passed |", "| b | passed |"]);
 }
 
 #[test]
@@ -174,7 +178,7 @@ fn rows_are_chosen_by_name_and_by_time() {
     let chosen = ["| a-short | passed |", "not passed: a-long\n"];
     checkout.expect("hack/prove --within 30 a", false, &chosen);
     checkout.expect(
-        "hack/prove a-long; cat docs/proof.md; ! grep '| ab |' docs/proof.md",
+        "hack/prove a-long; cat docs/reference/proof.md; ! grep '| ab |' docs/reference/proof.md",
         true,
         &["| a-long | passed |"],
     );
@@ -209,8 +213,8 @@ fn the_gate_accepts_results_from_several_commits_of_one_version() {
     );
     checkout.expect("hack/prove", false, &["not passed: two\n"]);
     let fix = "touch mended; git add mended; git commit --quiet --message second; pack second; hack/prove
-               grep -F \"| one | passed | binary | 1.0.0, $(git rev-parse --short=7 HEAD^) |\" docs/proof.md
-               grep -F \"| two | passed at attempt 2 | binary | 1.0.0, $(git rev-parse --short=7 HEAD) |\" docs/proof.md";
+               grep -F \"| one | passed | binary | 1.0.0, $(git rev-parse --short=7 HEAD^) |\" docs/reference/proof.md
+               grep -F \"| two | passed at attempt 2 | binary | 1.0.0, $(git rev-parse --short=7 HEAD) |\" docs/reference/proof.md";
     checkout.expect(fix, true, &[]);
     assert_eq!(checkout.read("ran"), "one\ntwo\ntwo\n");
 
@@ -244,7 +248,8 @@ fn the_committed_table_has_the_committed_results() {
     let output =
         Command::new("bash").args(["-c", script, "hack/prove"]).arg(scratch.path()).current_dir(root()).output();
     assert!(output.unwrap().status.success());
-    let [written, committed] = [scratch.path().join("table"), root().join("docs/proof.md")].map(fs::read_to_string);
+    let [written, committed] =
+        [scratch.path().join("table"), root().join("docs/reference/proof.md")].map(fs::read_to_string);
     assert_eq!(written.unwrap(), committed.unwrap(), "run hack/prove --main --within 0");
 }
 
@@ -292,7 +297,7 @@ fn bad_input_runs_nothing() {
 fn the_guide_has_each_row_with_its_minutes() {
     let list = Command::new(root().join("hack/prove")).arg("--list").output().unwrap();
     assert!(list.status.success(), "{}", said(&list));
-    let guide = fs::read_to_string(root().join("docs/contributing.md")).unwrap();
+    let guide = fs::read_to_string(root().join("docs/reference/contributing.md")).unwrap();
     for line in String::from_utf8_lossy(&list.stdout).lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let start = format!("| `{}` | {}", words[0], words[3]);

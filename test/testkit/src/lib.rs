@@ -4,6 +4,7 @@
 //! A [`PoolJob`] runs a whole suite beside others.
 //! libtest-mimic does not fit: it wants tests that own their data and can move between threads, and ours share a cluster.
 
+pub mod examples;
 mod lanes;
 mod notes;
 mod pool;

@@ -31,7 +31,7 @@ VERSION_CHANGES = {
     "sidecars may have restart rules": r"restartPolicyRules are not allowed for init containers",
     "init containers' restart rules are checked without a policy": r"here 422: \S*initContainers\[\d+\]\.restartPolicy(: Required|Rules)",
 }
-# Where Coracle does not follow upstream. docs/conformance.md gives the reasons.
+# Where Coracle does not follow upstream. docs/reference/conformance.md gives the reasons.
 INTENDED_DIFFERENCES = {
     "apply prunes nulls from custom resources": r'upstream 422: .*(in body must be of type \w+: "null"|some validation rules were not checked)',
     "an update that stores the same spec keeps the generation": r"^(EndpointSlice|NetworkPolicy) metadata.generation: here 1, upstream 2",

@@ -117,8 +117,8 @@ mod tests {
         }
         let table: String =
             by_note.iter().map(|(note, fields)| ["| ", &fields.join(", "), " | ", note, " |\n"].concat()).collect();
-        let manual = include_str!("../../../../docs/features.md");
-        assert!(manual.ends_with(&format!("|---|---|\n{table}")), "docs/features.md must end with:\n{table}");
+        let manual = include_str!("../../../../docs/reference/features.md");
+        assert!(manual.ends_with(&format!("|---|---|\n{table}")), "docs/reference/features.md must end with:\n{table}");
     }
 
     #[test]

@@ -188,10 +188,10 @@ pub enum Command {
     /// Do one job on local volumes; the node starts it
     #[command(hide = true)]
     VolumeWorker,
-    /// Print the manual page docs/flags.md
+    /// Print the manual page docs/reference/flags.md
     #[command(hide = true)]
     Flags {
-        /// Print docs/k3s-settings.md instead
+        /// Print docs/reference/k3s-settings.md instead
         #[arg(long)]
         k3s: bool,
     },

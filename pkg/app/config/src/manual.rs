@@ -1,4 +1,4 @@
-//! The manual page `docs/flags.md`, generated from the command line's own definition. `hack/fix` writes the file, and a
+//! The manual page `docs/reference/flags.md`, generated from the command line's own definition. `hack/fix` writes the file, and a
 //! test compares it with the binary.
 
 use std::fmt::Write as _;
@@ -112,8 +112,8 @@ fn escaped(text: &str) -> String {
 mod tests {
     #[test]
     fn the_page_in_the_manual_is_that_of_this_program() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/flags.md");
-        let written = std::fs::read_to_string(path).expect("docs/flags.md");
-        assert!(written == super::page(), "docs/flags.md is out of date: run hack/fix");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/flags.md");
+        let written = std::fs::read_to_string(path).expect("docs/reference/flags.md");
+        assert!(written == super::page(), "docs/reference/flags.md is out of date: run hack/fix");
     }
 }

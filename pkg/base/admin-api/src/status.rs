@@ -56,7 +56,8 @@ pub enum BackupStatus {
 
 /// A single server may have no name in the store.
 pub const UNNAMED: &str = "(this server)";
-const STORE_REMEDY: &str = "`coracle store status` has the details. See \"Health of the store\" in docs/backup.md.";
+const STORE_REMEDY: &str =
+    "`coracle store status` has the details. See \"Health of the store\" in docs/reference/backup.md.";
 const ABSENCE_REMEDY: &str = "Start that machine, or run `systemctl restart coracle` on it; `coracle status` there says why it \
     has stopped. If it is gone for good, run `coracle machine remove NAME`. Once it is off, `coracle recover --machine-is-off` \
     starts the pods of its local volumes elsewhere, from their copies or backups. If servers have new addresses, run \
@@ -235,7 +236,7 @@ impl fmt::Display for ClusterStatus {
         let voters = self.servers.iter().filter(|server| server.votes()).count();
         if voters > 0 && voters % 2 == 0 {
             let advice = match voters {
-                2 => "Add a third, or give one `non-voting: true`: see \"Two machines\" in docs/cluster.md.",
+                2 => "Add a third, or give one `non-voting: true`: see docs/two-machines.md.",
                 _ => "An odd number is better.",
             };
             writeln!(f, "{voters} servers vote: they tolerate no more failures than {}. {advice}", voters - 1)?;

@@ -24,7 +24,7 @@ pub fn judge(found: kube::Result<(ClusterFacts, Vec<String>)>) -> (ClusterFacts,
     for volume in &facts.volumes {
         let claim = &volume.claim;
         let remedy = format!(
-            "`coracle kubectl describe pvc -n {} {}` has the details. See docs/volumes.md.",
+            "`coracle kubectl describe pvc -n {} {}` has the details. See docs/reference/volumes.md.",
             claim.namespace, claim.name
         );
         for message in survey::problems(&facts, &survey::observed(&facts, volume)) {

@@ -51,7 +51,7 @@ pub fn find(old: &Inventory, selection: &ObjectSelection<'_>, imported: &[&Value
 
         if selects_dns(object) && !imported.iter().any(|workload| selects(object, workload)) {
             let problem = "it selects the pods of CoreDNS, and Coracle's DNS has no pods";
-            let remedy = "install CoreDNS as docs/add-ons.md shows, or use the Service kube-dns";
+            let remedy = "install CoreDNS as docs/reference/add-ons.md shows, or use the Service kube-dns";
             let path = format!("/apis/apps/v1/namespaces/{SYSTEM}/deployments/coredns");
             needs.push(UnmetNeed { path, problem: ImportProblem::of(object, problem, remedy) });
         }
@@ -63,7 +63,7 @@ fn remedy(target: &Value) -> String {
     match target.kind() {
         _ if target.is_deleting() => "that object is being deleted; create it again, or name another".to_owned(),
         "GatewayClass" | "Gateway" => format!("use a Gateway of the class coracle, or {REAL_TRAEFIK}"),
-        "RuntimeClass" => "give the new nodes that runtime and its class, as docs/nodes.md shows".to_owned(),
+        "RuntimeClass" => "give the new nodes that runtime and its class, as docs/reference/nodes.md shows".to_owned(),
         _ if target.name().contains("traefik") => format!("change it to use Coracle's gateway, or {REAL_TRAEFIK}"),
         _ => "create that object in the new cluster, or change this one".to_owned(),
     }

@@ -150,7 +150,7 @@ fn of_workload(workload: &Value, new_nodes: &[Value]) -> Vec<ImportProblem> {
     };
     for path in paths {
         if path.contains("/k3s") {
-            add(format!("its hostPath {path} belongs to k3s"), "use Coracle's path from docs/add-ons.md");
+            add(format!("its hostPath {path} belongs to k3s"), "use Coracle's path from docs/reference/add-ons.md");
         } else if !is_daemon && !is_of_system(path) {
             add(format!("its hostPath {path} is not copied"), "copy it yourself if the machine is another one");
         }

@@ -99,7 +99,7 @@ pub fn store_only() -> anyhow::Result<()> {
 
 /// Runs the manual's examples.
 pub fn balancers() -> anyhow::Result<()> {
-    let page = fs::read_to_string(repository().join("docs/cluster.md"))?;
+    let page = fs::read_to_string(repository().join("docs/reference/cluster.md"))?;
     explained(hosts(3, 0)?, |hosts| {
         start(hosts, |_| format!(" --tls-san={GATEWAY}"))?;
         let k = hosts[0].kubectl_at(GATEWAY)?;

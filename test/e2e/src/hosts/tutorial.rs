@@ -38,7 +38,7 @@ pub fn followed() -> anyhow::Result<()> {
         step("back up", || reader.back_up(hosts))?;
         step("delete and restore the application", || reader.restore(&hosts[0]))?;
         step("uninstall", || hosts.iter().try_for_each(|host| reader.follow(host, "Clean up", 0, &[]).map(drop)))?;
-        reader.manual.finish(|page| page == TUTORIAL)
+        reader.manual.finish(&[TUTORIAL])
     })
 }
 

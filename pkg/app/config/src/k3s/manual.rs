@@ -1,4 +1,4 @@
-//! The manual page `docs/k3s-settings.md`: `introduction.txt`, and the table. `hack/fix` writes the file.
+//! The manual page `docs/reference/k3s-settings.md`: `introduction.txt`, and the table. `hack/fix` writes the file.
 
 use std::fmt::Write as _;
 

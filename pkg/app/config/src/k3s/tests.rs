@@ -144,10 +144,11 @@ fn all_problems_come_together_without_secrets() {
 
 #[test]
 fn the_page_in_the_manual_is_that_of_this_program() {
-    let written = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/k3s-settings.md"));
+    let written =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/k3s-settings.md"));
     assert!(
         written.is_ok_and(|text| text == super::manual::page()),
-        "docs/k3s-settings.md is out of date: run hack/fix"
+        "docs/reference/k3s-settings.md is out of date: run hack/fix"
     );
 }
 

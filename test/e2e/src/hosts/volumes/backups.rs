@@ -54,7 +54,7 @@ pub fn restored() -> anyhow::Result<()> {
         step("a move loses no write", || reader.move_away(hosts))?;
         step("the drill finds damage", || reader.drill(&hosts[0]))?;
         step("a namespace returns without the cluster's key", || reader.restore_namespace(hosts))?;
-        reader.manual.finish(|page| page == VOLUMES)
+        reader.manual.finish(&[VOLUMES])
     })
 }
 

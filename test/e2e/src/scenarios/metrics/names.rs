@@ -17,7 +17,7 @@ pub struct AbsentNames(Vec<String>);
 
 impl AbsentNames {
     pub fn read() -> anyhow::Result<Self> {
-        let manual = std::fs::read_to_string(repository().join("docs/monitoring.md"))?;
+        let manual = std::fs::read_to_string(repository().join("docs/reference/monitoring.md"))?;
         let (_, section) = manual.split_once("\n## Absent metrics\n").context("the manual lists no absent metrics")?;
         let lines = section.lines().take_while(|line| !line.starts_with('#'));
         let cells = lines.filter_map(|line| line.strip_prefix('|')?.split('|').next());
@@ -62,10 +62,10 @@ impl AbsentNames {
 
     fn compare(&self, upstream: &Names, served: &Names, has_no_others: bool) -> anyhow::Result<()> {
         let missing = Vec::from_iter(upstream.difference(served).filter(|name| !self.has(name)));
-        ensure!(missing.is_empty(), "neither served nor listed as absent in docs/monitoring.md: {missing:?}");
+        ensure!(missing.is_empty(), "neither served nor listed as absent in docs/reference/monitoring.md: {missing:?}");
 
         let present = Vec::from_iter(served.iter().filter(|name| self.has(name)));
-        ensure!(present.is_empty(), "served, but listed as absent in docs/monitoring.md: {present:?}");
+        ensure!(present.is_empty(), "served, but listed as absent in docs/reference/monitoring.md: {present:?}");
 
         let others = Vec::from_iter(served.difference(upstream));
         ensure!(!has_no_others || others.is_empty(), "upstream has no such names: {others:?}");
