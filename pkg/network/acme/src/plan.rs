@@ -10,6 +10,8 @@ use crate::requests::{CertificateRequest, MissingCertificate, time_text};
 
 /// How many orders run at a time.
 const RUNNING_MAX: usize = 16;
+/// An order for a host that does not answer takes long, so one namespace must leave room for the others.
+const RUNNING_OF_NAMESPACE_MAX: usize = 4;
 
 /// Returns the orders to make, and enters them in the history. Hosts with fewer failures come first.
 pub fn begin_orders(
@@ -24,7 +26,9 @@ pub fn begin_orders(
     let mut busy: BTreeSet<_> = running.iter().flat_map(|order| order.hosts.clone()).collect();
     let mut orders = Vec::new();
     for request in due {
-        if running.len() + orders.len() >= RUNNING_MAX || request.hosts.keys().any(|host| busy.contains(host)) {
+        let of_namespace = running.iter().chain(&orders).filter(|order| order.namespace == request.namespace).count();
+        let is_full = running.len() + orders.len() >= RUNNING_MAX || of_namespace >= RUNNING_OF_NAMESPACE_MAX;
+        if is_full || request.hosts.keys().any(|host| busy.contains(host)) {
             continue;
         }
         let Some(hosts) = choose_hosts(request, history, now) else { continue };

@@ -223,3 +223,14 @@ fn a_host_is_in_one_order_at_a_time() {
     assert_eq!(running.iter().map(|order| order.secret.as_str()).collect::<Vec<_>>(), ["a", "c"]);
     assert!(begin_orders(&requests, &running, &mut history, START + 60).is_empty());
 }
+
+#[test]
+fn slow_orders_of_one_namespace_leave_room_for_another() {
+    let mut requests: Vec<_> = (0..40).map(|number| request("rival", &format!("slow-{number}"))).collect();
+    let mut history = OrderHistory::default();
+    let running = begin_orders(&requests, &[], &mut history, START);
+
+    requests.push(request("team", "good"));
+    let later = begin_orders(&requests, &running, &mut history, START + 1);
+    assert_eq!(later.iter().map(|order| order.secret.as_str()).collect::<Vec<_>>(), ["good"]);
+}
