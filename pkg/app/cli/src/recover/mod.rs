@@ -52,6 +52,10 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
             Ok(running) if !names_a_state => running::fill(&request, &running).await,
             Ok(running) if request.chooses(running.id) => running::keep(&request, &running).await,
             Err(error) if !names_a_state && options.source.to.is_none() && !service::is_blank(request.data_dir()) => {
+                ensure!(
+                    request.servers().await.is_err(),
+                    "{error:#}; `coracle status` says why. If most servers are lost for good, run `coracle server --cluster-reset`"
+                );
                 bail!("{error:#}. Start the server, or give --to latest to replace its data with the newest backup")
             }
             _ if !options.rehearsal && rehearsal::is_marked(request.data_dir()) => {
