@@ -93,7 +93,7 @@ impl NodeLabels {
     async fn import_image(&self) -> anyhow::Result<bool> {
         if !cri::containerd::is_containerd(&self.runtime.version().await?) {
             tracing::warn!(
-                "DNS and the gateway have pods only with containerd; policies see this node's address instead"
+                "DNS and the Ingress controller have pods only with containerd; policies see this node's address instead"
             );
             return Ok(false);
         }

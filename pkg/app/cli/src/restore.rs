@@ -54,7 +54,7 @@ pub fn restore_archive(
     if backup::rehearsal::is_marked(data_dir) {
         println!("The server is a rehearsal, because {} exists.", backup::rehearsal::mark_path(data_dir).display());
     } else {
-        println!("The server takes the cluster's settings, with its bucket and virtual addresses if it has any.");
+        println!("The server takes the cluster's settings, with its bucket and virtual IPs if it has any.");
     }
     println!("Now start the server as usual: coracle server");
     println!(

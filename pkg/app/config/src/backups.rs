@@ -21,9 +21,9 @@ pub struct BackupArguments {
 pub enum BackupCommand {
     /// Send backups of everything to an S3 bucket, take the first one, and write the recovery file; safe to repeat
     Setup(SetupOptions),
-    /// Back up the cluster's objects and the data of its claims now
+    /// Back up the cluster's objects and the data of its PVCs now
     Now(BackupNowOptions),
-    /// List the cluster's backups, and the versions of each claim's data
+    /// List the cluster's backups, and the versions of each PVC's data
     #[command(alias = "list")]
     Ls(BackupListOptions),
     /// Try a recovery in a scratch directory, and name what the backups do not cover; changes nothing
@@ -68,26 +68,26 @@ impl std::fmt::Debug for SetupOptions {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct BackupNowOptions {
-    /// Only the data of these claims
-    #[arg(value_name = "CLAIM")]
+    /// Only the data of these PVCs
+    #[arg(value_name = "PVC")]
     pub claims: Vec<String>,
-    /// Only the claims of this namespace
+    /// Only the PVCs of this namespace
     #[arg(long, short = 'n', value_name = "NAME")]
     pub namespace: Option<String>,
     /// Let this backup expire like a scheduled one, as a timer should; otherwise it stays until you delete it
     #[arg(long)]
     pub expire: bool,
-    /// Also read back all stored data of the claims, and store damaged parts again
+    /// Also read back all stored data of the PVCs, and store damaged parts again
     #[arg(long)]
     pub verify: bool,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct BackupListOptions {
-    /// Only the versions of this claim
-    #[arg(value_name = "CLAIM")]
+    /// Only the versions of this PVC
+    #[arg(value_name = "PVC")]
     pub claim: Option<String>,
-    /// Only the claims of this namespace
+    /// Only the PVCs of this namespace
     #[arg(long, short = 'n', value_name = "NAME")]
     pub namespace: Option<String>,
     /// Output format

@@ -20,7 +20,7 @@ pub struct ImportArguments {
     /// Carry the plan out: stop the old workloads, and copy objects and volumes. Without it, nothing changes
     #[arg(long)]
     pub apply: bool,
-    /// Copy only Namespaces, Secrets, StorageClasses, claims and volumes. Use it if you keep the rest in Git
+    /// Copy only Namespaces, Secrets, StorageClasses, PVCs and volumes. Use it if you keep the rest in Git
     #[arg(long)]
     pub data_only: bool,
     /// Go on although the old cluster has changed or deleted objects since an earlier import. The new cluster keeps its own
@@ -29,8 +29,8 @@ pub struct ImportArguments {
     /// The new node for the volumes of an old one [default: the node of the same name, or else each node in turn]
     #[arg(long, value_name = "OLD=NEW", value_parser = pair_with::<'='>)]
     pub node: Vec<(String, String)>,
-    /// A claim whose data is not copied
-    #[arg(long, value_name = "NAMESPACE/CLAIM", value_parser = pair_with::<'/'>)]
+    /// A PVC whose data is not copied
+    #[arg(long, value_name = "NAMESPACE/PVC", value_parser = pair_with::<'/'>)]
     pub skip_data: Vec<(String, String)>,
     /// Image with busybox, which both clusters run to copy volumes [default: that of the old cluster's local-path-provisioner]
     #[arg(long, value_name = "IMAGE")]

@@ -277,7 +277,7 @@ pub struct ServerOptions {
     pub default_local_storage_path: Option<String>,
     /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
     /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClasses local-path and standby),
-    /// built-in-pods (the pods of DNS and the gateway under another network plugin),
+    /// built-in-pods (the pods of DNS and the Ingress controller under another network plugin),
     /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
     /// and tokens on disk, to start them while no server answers), spare-pods (a Deployment's pod on a lost node gets another
     /// one at once). In a machine's flags and files, dns, proxy, network-policy and ingress concern only that machine
@@ -295,7 +295,7 @@ pub struct ServerOptions {
 }
 
 impl ServerOptions {
-    /// The TCP ports that the parts of a server listen on, except those of the gateway.
+    /// The TCP ports that the parts of a server listen on, except those of the Ingress controller.
     pub fn tcp_ports(&self) -> impl Iterator<Item = u16> {
         let always = [self.api.https_listen_port, self.member.peer_port, self.node.kubelet_port, proxy::HEALTH_PORT];
         let for_metrics = [self.api.scheduler_port, self.api.controller_manager_port];

@@ -34,7 +34,7 @@ pub struct TolerationOptions {
     /// Time that new pods stay on a node that reports a fault, unless they have a toleration of their own
     #[arg(long, value_name = "SECONDS", default_value_t = 300, add = CLUSTER)]
     pub default_not_ready_toleration_seconds: u32,
-    /// Time that new pods stay on a silent node after its grace period, unless they have a toleration of their own
+    /// Time that new pods stay on an unreachable node after its grace period, unless they have a toleration of their own
     #[arg(long, value_name = "SECONDS", default_value_t = 300, add = CLUSTER)]
     pub default_unreachable_toleration_seconds: u32,
 }
@@ -56,7 +56,7 @@ pub struct PermitOptions {
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_permit_duration)]
     #[arg(add = MACHINE)]
     pub permit_duration: Duration,
-    /// Watchdog that resets this machine if a pod with a permit and shared storage does not stop in time. If the default
+    /// Watchdog that reboots this machine if a pod with a permit and shared storage does not stop in time. If the default
     /// is missing, softdog is loaded
     #[arg(long, value_name = "FILE", env = "CORACLE_WATCHDOG_DEVICE", default_value = guard::DEFAULT_WATCHDOG)]
     #[arg(add = MACHINE)]

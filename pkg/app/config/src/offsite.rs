@@ -171,7 +171,7 @@ pub struct OffsiteOptions {
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
     #[arg(add = CLUSTER_LOOPS.spreading())]
     pub log_archive_interval: Duration,
-    /// How far back a restore to a moment can go
+    /// How far back a point-in-time recovery can go
     #[arg(long, value_name = "DURATION", default_value = "72h", value_parser = parse_duration)]
     #[arg(add = CLUSTER_LOOPS.spreading())]
     pub log_archive_retention: Duration,
@@ -226,7 +226,7 @@ pub struct SourceOptions {
     /// Snapshot file, or a name from `coracle snapshot ls`
     #[arg(required_unless_present = "to", conflicts_with = "to")]
     pub file: Option<PathBuf>,
-    /// Take the state of a moment from the log archive: a time such as 2030-01-31T14:05:09Z, or latest
+    /// Take the state at a point in time from the log archive: a time such as 2030-01-31T14:05:09Z, or latest
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub to: Option<RestorePoint>,
     /// With --to: take this line from `coracle snapshot lines`, if the bucket has several

@@ -21,7 +21,7 @@ Examples:
     coracle recover -n shop release/wiki --recovery-key recovery.key
   The same without Helm:
     coracle recover -n shop deployment/wiki --recovery-key recovery.key
-  List the versions of a claim's data, and take one:
+  List the versions of a PVC's data, and take one:
     coracle recover -n shop pvc/data
     coracle recover -n shop pvc/data --version ID
   A node is lost and switched off. Start its pods from their standby copies or backups:
@@ -35,7 +35,7 @@ pub(crate) fn adapt_flag(flag: Arg) -> Arg {
         "file" => flag.required_unless_present(Reset).conflicts_with(Reset).value_name("WHAT").help(
             "An application, such as release/wiki, deployment/wiki or pvc/data; the recovery file; or a snapshot",
         ),
-        "to" => flag.help("Go back to a moment, such as 2030-01-31T14:05:09Z, or latest"),
+        "to" => flag.help("Go back to a point in time, such as 2030-01-31T14:05:09Z, or latest"),
         "line" => flag.conflicts_with(Reset),
         _ => flag,
     }
@@ -46,7 +46,7 @@ pub struct RecoverOptions {
     /// Namespace of the application. Without one, bring back this namespace while the cluster keeps running
     #[arg(long, short = 'n', value_name = "NAME", value_parser = parse_namespace)]
     pub namespace: Option<String>,
-    /// Take this version of a claim, undo this change of an application, or take this one of two clusters in the bucket.
+    /// Take this version of a PVC, undo this change of an application, or take this one of two clusters in the bucket.
     /// `current` gives up an unfinished recovery
     #[arg(long, value_name = "ID", conflicts_with = "line")]
     pub version: Option<String>,

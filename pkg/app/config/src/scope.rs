@@ -17,7 +17,7 @@ pub(crate) const MACHINE: MachineScope = MachineScope;
 pub(crate) const CLUSTER: ClusterScope = ClusterScope(SettingRules::of(SettingEffect::Restart));
 /// Only the backups and the elected loops may read such a flag, because only they start again.
 pub(crate) const CLUSTER_LOOPS: ClusterScope = ClusterScope(SettingRules::of(SettingEffect::Loops));
-/// The gateway and the virtual addresses may read it too.
+/// The Ingress controller and the virtual IPs may read it too.
 pub(crate) const CLUSTER_GATEWAY: ClusterScope = ClusterScope(SettingRules::of(SettingEffect::Gateway));
 pub(crate) const CLUSTER_BUCKET: ClusterScope =
     ClusterScope(SettingRules { is_of_bucket: true, ..CLUSTER_LOOPS.spreading().0 });

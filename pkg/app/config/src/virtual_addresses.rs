@@ -25,7 +25,7 @@ const UNFIT: [(&str, &str); 8] = [
 ];
 
 #[derive(Clone, Debug, Default, Args)]
-#[command(next_help_heading = "Virtual addresses")]
+#[command(next_help_heading = "Virtual IPs")]
 pub struct VirtualAddressOptions {
     /// IP address of all servers together: a free one in their network. One server has it;
     /// if that fails, another one takes it over within two seconds
@@ -46,7 +46,7 @@ pub struct VirtualAddressOptions {
     pub vip_interface: Option<String>,
 }
 
-/// Why a virtual address cannot work with the other flags.
+/// Why a virtual IP cannot work with the other flags.
 #[derive(Debug, thiserror::Error)]
 pub enum VirtualAddressError {
     #[error("{flag} {} collides with {what}", shown(.range))]

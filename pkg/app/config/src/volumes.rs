@@ -60,7 +60,7 @@ pub struct VolumeArguments {
         default_value = "/etc/coracle/coracle.yaml"
     )]
     pub kubeconfig: PathBuf,
-    /// Namespace of the claims [default: default; all namespaces for ls, backups and prune]
+    /// Namespace of the PVCs [default: default; all namespaces for ls, backups and prune]
     #[arg(long, short = 'n', global = true, value_name = "NAME")]
     pub namespace: Option<String>,
     #[command(subcommand)]
@@ -77,7 +77,7 @@ pub enum VolumeCommand {
         #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
         output: ListFormat,
     },
-    /// Back up claims now
+    /// Back up PVCs now
     Backup {
         #[command(flatten)]
         selection: ClaimSelection,
@@ -88,9 +88,9 @@ pub enum VolumeCommand {
         #[arg(long)]
         expire: bool,
     },
-    /// List the backups, also those of deleted claims
+    /// List the backups, also those of deleted PVCs
     Backups {
-        /// Only this claim
+        /// Only this PVC
         claim: Option<String>,
         /// Output format
         #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
@@ -98,12 +98,12 @@ pub enum VolumeCommand {
         #[command(flatten)]
         place: BackupPlaceOptions,
     },
-    /// Bring the data of claims back from their backups; creates deleted claims again
+    /// Bring the data of PVCs back from their backups; creates deleted PVCs again
     Restore(RestoreOptions),
-    /// Take volumes to another node, with the other claims of their pods; restarts those pods
+    /// Take volumes to another node, with the other PVCs of their pods; restarts those pods
     Move {
-        /// Names of claims
-        #[arg(value_name = "CLAIM", required_unless_present = "from", conflicts_with = "from")]
+        /// Names of PVCs
+        #[arg(value_name = "PVC", required_unless_present = "from", conflicts_with = "from")]
         claims: Vec<String>,
         /// Move all volumes of this node
         #[arg(long, value_name = "NODE")]
@@ -112,29 +112,29 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "NODE")]
         to: String,
     },
-    /// Start the pods of a lost node or disk from the standby copies of their claims; later writes are lost
+    /// Start the pods of a lost node or disk from the standby copies of their PVCs; later writes are lost
     Promote {
-        /// Names of claims
-        #[arg(value_name = "CLAIM", required = true)]
+        /// Names of PVCs
+        #[arg(value_name = "PVC", required = true)]
         claims: Vec<String>,
-        /// Declare that the lost machine is off, and remove its pods of these claims
+        /// Declare that the lost machine is off, and remove its pods of these PVCs
         #[arg(long)]
         machine_is_off: bool,
     },
     /// Take one of a volume's two versions, or the data that a restore has replaced, and set the other aside
     Choose {
-        /// Name of the claim
+        /// Name of the PVC
         claim: String,
         /// The node whose directory the pods get
         #[arg(long, value_name = "NODE")]
         node: String,
     },
-    /// Give claims a standby copy, change its settings, or remove it
+    /// Give PVCs a standby copy, change its settings, or remove it
     Standby(StandbyOptions),
     /// List the directories that were set aside and the data of volumes that no longer exist, and delete them
     Prune {
-        /// Only the data of these claims
-        #[arg(value_name = "CLAIM")]
+        /// Only the data of these PVCs
+        #[arg(value_name = "PVC")]
         claims: Vec<String>,
         /// Delete without a question
         #[arg(long, short = 'y')]
@@ -142,13 +142,13 @@ pub enum VolumeCommand {
     },
     /// Roll back a move, a restore or a promotion that has not ended
     Cancel {
-        /// Name of the claim
+        /// Name of the PVC
         claim: String,
     },
-    /// Accept a claim as it is: with lost writes, without an earlier backup, or with an empty directory for missing data;
+    /// Accept a PVC as it is: with lost writes, without an earlier backup, or with an empty directory for missing data;
     /// deletes nothing
     Acknowledge {
-        /// Name of the claim
+        /// Name of the PVC
         claim: String,
     },
     /// Let the cluster open all backups in the bucket, also those that were made with another cluster's key
@@ -180,13 +180,13 @@ pub enum VolumeCommand {
 
 #[derive(Clone, Debug, Args)]
 pub struct ClaimSelection {
-    /// Names of claims
-    #[arg(value_name = "CLAIM", required_unless_present_any = ["all", "all_namespaces"])]
+    /// Names of PVCs
+    #[arg(value_name = "PVC", required_unless_present_any = ["all", "all_namespaces"])]
     pub claims: Vec<String>,
-    /// All claims of the namespace
+    /// All PVCs of the namespace
     #[arg(long, conflicts_with = "claims")]
     pub all: bool,
-    /// All claims that exist, in all namespaces
+    /// All PVCs that exist, in all namespaces
     #[arg(long, short = 'A', conflicts_with_all = ["claims", "namespace"])]
     pub all_namespaces: bool,
 }
@@ -198,11 +198,11 @@ pub struct RestoreOptions {
     /// Take the last backup up to this time, such as 2030-01-31T14:05:09Z
     #[arg(long, value_name = "TIME", default_value = "latest", value_parser = parse_moment)]
     pub time: RestorePoint,
-    /// Take this version from `coracle backup ls`, and set the claim's data aside: a backup, the standby copy or a directory
+    /// Take this version from `coracle backup ls`, and set the PVC's data aside: a backup, the standby copy or a directory
     #[arg(long, value_name = "ID", conflicts_with_all = ["all", "all_namespaces", "time", "from_volume"])]
     pub version: Option<String>,
-    /// Restore one claim under this name, and leave the original alone
-    #[arg(long = "as", value_name = "CLAIM", conflicts_with_all = ["all", "all_namespaces"])]
+    /// Restore one PVC under this name, and leave the original alone
+    #[arg(long = "as", value_name = "PVC", conflicts_with_all = ["all", "all_namespaces"])]
     pub new_name: Option<String>,
     /// The node that gets the volumes [default: each volume's own if it is there, and otherwise another]
     #[arg(long, value_name = "NODE")]
@@ -210,13 +210,13 @@ pub struct RestoreOptions {
     /// Also restore volumes that have data: restart their pods, and set that data aside
     #[arg(long)]
     pub replace: bool,
-    /// Take only backups of this volume, if the claim has had several
+    /// Take only backups of this volume, if the PVC has had several
     #[arg(long, value_name = "VOLUME", conflicts_with_all = ["all", "all_namespaces"])]
     pub from_volume: Option<String>,
-    /// Also restore the other claims of the same pods, from the same instant
+    /// Also restore the other PVCs of the same pods, from the same instant
     #[arg(long, conflicts_with_all = ["alone", "new_name"])]
     pub together: bool,
-    /// Accept without a warning that the claims of a pod show different instants
+    /// Accept without a warning that the PVCs of a pod show different instants
     #[arg(long)]
     pub alone: bool,
     /// Restore the intact files of a damaged backup, and list the others
@@ -231,8 +231,8 @@ pub struct RestoreOptions {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct StandbyOptions {
-    /// Names of claims; a promotion needs a copy of each local claim of the pod
-    #[arg(value_name = "CLAIM", required = true)]
+    /// Names of PVCs; a promotion needs a copy of each local PVC of the pod
+    #[arg(value_name = "PVC", required = true)]
     pub claims: Vec<String>,
     /// Time between two copies, 10s or more [default: the present one, or 5m]
     #[arg(long, value_name = "DURATION")]

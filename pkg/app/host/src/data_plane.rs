@@ -8,7 +8,9 @@ use tokio::runtime::{Builder, Runtime};
 static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let built = Builder::new_multi_thread().enable_all().thread_name("data-plane").build();
     built
-        .inspect_err(|error| tracing::warn!(%error, "DNS and the gateway share the threads of all other components"))
+        .inspect_err(
+            |error| tracing::warn!(%error, "DNS and the Ingress controller share the threads of all other components"),
+        )
         .ok()
 });
 

@@ -20,7 +20,7 @@ fn program() -> std::io::Result<PathBuf> {
 pub async fn check() -> anyhow::Result<()> {
     let mut command = tokio::process::Command::new(program()?);
     command.args(["check-start", "--"]).args(std::env::args_os().skip(1)).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(CHECK_LIMIT, command.output()).await?.context("cannot run the program")?;
+    let output = tokio::time::timeout(CHECK_LIMIT, command.output()).await?.context("cannot run the binary")?;
     ensure!(
         output.status.success(),
         "{}",

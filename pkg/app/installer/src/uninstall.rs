@@ -211,7 +211,7 @@ fn remove_traces() -> anyhow::Result<()> {
 
 fn remove_programs(bin_dir: &Path) -> anyhow::Result<()> {
     if is_from_debian_package(&bin_dir.join("coracle")) {
-        tell("Remove the program with: apt-get purge coracle");
+        tell("Remove the binary with: apt-get purge coracle");
         return Ok(());
     }
 

@@ -61,9 +61,9 @@ async fn problem(volume: LocalVolume, secret: &Secret, place: &BackupPlace) -> O
     match is_present {
         Ok(Some(true)) => None,
         Ok(_) => Some(format!(
-            "claim {claim}: files of its backups are missing or damaged; `coracle backup now -n {} {}` stores its data again",
+            "PVC {claim}: files of its backups are missing or damaged; `coracle backup now -n {} {}` stores its data again",
             claim.namespace, claim.name
         )),
-        Err(error) => Some(format!("claim {claim}: its backups cannot be read: {error}")),
+        Err(error) => Some(format!("PVC {claim}: its backups cannot be read: {error}")),
     }
 }

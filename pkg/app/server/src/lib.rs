@@ -206,9 +206,7 @@ async fn check(
     shutdown: &Shutdown,
 ) -> anyhow::Result<PreflightResults> {
     if options.is_rehearsal {
-        tracing::warn!(
-            "this is a rehearsal: it makes no backups, has no virtual addresses, and admits no other server"
-        );
+        tracing::warn!("this is a rehearsal: it makes no backups, has no virtual IPs, and admits no other server");
     }
     let authentication = AuthenticationSetup::read(&options.authentication, &context::account_issuers(options))?;
     let authentication = authentication.with_webhook(&options.authentication).await?;

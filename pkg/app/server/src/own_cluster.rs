@@ -50,7 +50,7 @@ pub async fn find_at_vip(options: &mut ServerOptions, heartbeats: &Shutdown) -> 
         virtual_addresses::check(options, &local_node::describe(options)?.ips).await?;
     }
     let mut search = opened.with_context(|| format!("--vip {vip}"))?;
-    tracing::info!(%vip, "looking for the cluster at the virtual address");
+    tracing::info!(%vip, "looking for the cluster at the virtual IP");
 
     let taken = "another cluster answers at this address. To join it, give its server token as --token; to found a \
                  cluster beside it, give another --vip";
@@ -58,14 +58,14 @@ pub async fn find_at_vip(options: &mut ServerOptions, heartbeats: &Shutdown) -> 
     while search.outcome().await? == SearchOutcome::ClusterExists {
         let Some(token) = options.member.token.read()? else { bail!("--vip {vip}: {taken}") };
         if ClusterClient::is_open_to_server(&url, &token).await.with_context(refused)? {
-            tracing::info!(url, "joining the cluster at the virtual address");
+            tracing::info!(url, "joining the cluster at the virtual IP");
             options.member.server = Some(url);
             return Ok(());
         }
         tokio::time::sleep(PAUSE).await;
     }
 
-    tracing::info!(%vip, "no cluster has the virtual address; founding one");
+    tracing::info!(%vip, "no cluster has the virtual IP; founding one");
     spawn(search.keep_claim(heartbeats.clone()));
     Ok(())
 }

@@ -91,7 +91,7 @@ impl VirtualAddresses {
         let following = follow_fitness(self.fitness.clone(), server.clone(), has_routes, links.judgement(), node);
         shutdown.spawn_until_triggered(following);
         let stop = shutdown.clone();
-        supervise_to_end("virtual addresses", shutdown, move || virtual_ip::run(config.clone(), stop.clone()));
+        supervise_to_end("virtual IPs", shutdown, move || virtual_ip::run(config.clone(), stop.clone()));
     }
 
     /// Lets another server take the addresses before this one stops, so that their clients do not notice it.
@@ -99,7 +99,7 @@ impl VirtualAddresses {
         self.fitness.send_modify(|fitness| fitness.is_leaving = true);
         let mut can_hand_over = self.can_hand_over.subscribe();
         if tokio::time::timeout(HANDOVER_LIMIT, can_hand_over.wait_for(|can| !can)).await.is_err() {
-            tracing::warn!("no other server has taken the virtual addresses in time");
+            tracing::warn!("no other server has taken the virtual IPs in time");
         }
     }
 }

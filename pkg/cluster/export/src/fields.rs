@@ -66,12 +66,12 @@ fn of_claim(claim: &Value, volumes: &[Value], notes: &mut Vec<String>) -> &'stat
     let found = volumes.iter().find(|one| one["metadata"]["name"] == *volume);
     if found.is_some_and(|found| found["spec"]["persistentVolumeReclaimPolicy"] == "Retain") {
         notes.push(format!(
-            "the claim {name} asks for the volume {volume}; if that is Released, its spec.claimRef keeps the claim out, and `coracle recover` binds them again"
+            "the PVC {name} asks for the volume {volume}; if that is Released, its spec.claimRef keeps the PVC out, and `coracle recover` binds them again"
         ));
         return &[];
     }
     notes.push(format!(
-        "the claim {name} gets a new, empty volume unless it exists; `coracle recover` brings back its data too"
+        "the PVC {name} gets a new, empty volume unless it exists; `coracle recover` brings back its data too"
     ));
     &["/spec/volumeName", "/metadata/annotations/volume.kubernetes.io~1selected-node"]
 }

@@ -11,7 +11,7 @@ pub(crate) const UNFINISHED: &str = "RecoveryUnfinished";
 
 /// `way_out` is the command that gives the recovery up.
 pub fn unfinished_recovery(subject: &str, command: &str, way_out: &str) -> Problem {
-    let message = format!("`{command}` has not finished, so claims may lack their data");
+    let message = format!("`{command}` has not finished, so PVCs may lack their data");
     let remedy = format!("Unless it still runs, repeat it with your recovery file. To give it up, run {way_out}.");
     Problem::new(area::BACKUPS, UNFINISHED, subject, message, &remedy).failing_status()
 }

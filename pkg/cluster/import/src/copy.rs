@@ -63,7 +63,7 @@ impl VolumeCopier<'_> {
         let target = self.start_target(copy, retains).await?;
         if target.shares_directory_with(&source).await? {
             return Err(ImportError::Blocked(
-                "both nodes mount the same directory; name the claim in --skip-data".to_owned(),
+                "both nodes mount the same directory; name the PVC in --skip-data".to_owned(),
             ));
         }
         require_replaceable(copy, &target, state).await?;
@@ -126,7 +126,7 @@ impl VolumeCopier<'_> {
                 let patch = json!({"metadata": {"annotations": {SELECTED_NODE: copy.new_node}}});
                 self.new.send("PATCH", &volumes::claim_path(&copy.claim), &patch).await?;
             }
-            Ok(Awaited::Pending("the claim gets no volume in the new cluster; its Events say why".to_owned()))
+            Ok(Awaited::Pending("the PVC gets no volume in the new cluster; its Events say why".to_owned()))
         })
         .await?;
         let nodes = self.new.list("/api/v1/nodes").await?;

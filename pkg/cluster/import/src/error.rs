@@ -17,7 +17,7 @@ pub enum ImportError {
     NoInventory(serde_json::Error),
     #[error("--node: the {cluster} cluster has no node {name}")]
     UnknownNode { cluster: &'static str, name: String },
-    #[error("--skip-data: the old cluster has no claim {0}")]
+    #[error("--skip-data: the old cluster has no PVC {0}")]
     UnknownClaim(String),
     #[error("the new cluster has no node for the volumes of {0}; join one, or name one with --node")]
     NoNode(String),

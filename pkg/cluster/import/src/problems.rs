@@ -128,7 +128,7 @@ fn of_helm(object: &Value, has_traefik: bool) -> Option<ImportProblem> {
     }
     let is_for_gateway =
         object.kind() == "HelmChartConfig" && (object.namespace(), object.name()) == (SYSTEM, "traefik");
-    let problem = "the gateway applies only its redirect to HTTPS and its trusted proxies";
+    let problem = "the Ingress controller applies only its redirect to HTTPS and its trusted proxies";
     (is_for_gateway && !has_traefik)
         .then(|| ImportProblem::of(object, problem, format!("for other values, {REAL_TRAEFIK}")))
 }
@@ -202,7 +202,7 @@ fn fits(spec: &Value, node: &Value, is_pod: bool) -> bool {
 pub fn of_volume(volume: &Value, is_same_machine: bool) -> ImportProblem {
     let (problem, remedy) = match (volumes::directory(volume), volumes::claim_of(volume)) {
         (Some(path), None) if volumes::is_provisioned(volume) => {
-            (format!("it has no claim, so {path} is left out"), "bind it to a claim first if you need its data")
+            (format!("it has no PVC, so {path} is left out"), "bind it to a PVC first if you need its data")
         }
         (Some(_), Some(claim)) if volumes::is_provisioned(volume) => {
             (format!("its data is not copied, so {claim} starts empty"), "copy the data yourself if you need it")
@@ -221,7 +221,7 @@ pub fn of_volume(volume: &Value, is_same_machine: bool) -> ImportProblem {
         ),
         (None, _) => (
             "its data is not copied; the volume is imported with the policy Retain".to_owned(),
-            "if its storage lives inside the old cluster, as with Longhorn, delete the new claim and volume, and restore them from that system's backup",
+            "if its storage lives inside the old cluster, as with Longhorn, delete the new PVC and volume, and restore them from that system's backup",
         ),
     };
     ImportProblem::of(volume, problem, remedy)

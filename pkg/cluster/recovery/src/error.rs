@@ -36,7 +36,7 @@ pub enum RecoveryError {
     #[error("no snapshot has the namespace {name}; this command reads {} and the bucket, but no directory of another machine", .directory.display())]
     UnknownNamespace { name: String, directory: PathBuf },
     #[error(
-        "no snapshot has the namespace {0}; give --to TIME for the log archive, or leave out --namespace to recover only the data of claims"
+        "no snapshot has the namespace {0}; give --to TIME for the log archive, or leave out --namespace to recover only the data of PVCs"
     )]
     YoungNamespace(String),
     #[error(
@@ -52,7 +52,7 @@ pub enum RecoveryError {
     #[error("the {0} is being deleted; wait until it is gone")]
     Deleting(String),
     #[error(
-        "the claim {claim} is being deleted, and waits for the pods of {user}; delete those pods, and repeat this command"
+        "the PVC {claim} is being deleted, and waits for the pods of {user}; delete those pods, and repeat this command"
     )]
     ClaimInUse { claim: ObjectKey, user: String },
     #[error("the {0} exists; choose another namespace")]
@@ -62,7 +62,7 @@ pub enum RecoveryError {
     #[error("a record of Helm for {0} cannot be read")]
     HelmRecord(String),
 
-    #[error("some claims cannot get their data")]
+    #[error("some PVCs cannot get their data")]
     Refused,
     #[error("the plan has changed: {}", .0.join("; "))]
     PlanChanged(Vec<String>),

@@ -50,14 +50,14 @@ impl ClaimCopy {
     fn explain_misfit(&self, why: &str) -> Explanation {
         explained(
             "NoMatchingNode",
-            format!("the standby copy of its claim {:?} is on {}, but {why}", self.claim, self.node),
+            format!("the standby copy of its PVC {:?} is on {}, but {why}", self.claim, self.node),
             "add or prepare a node that suits it, or relax its rules",
         )
     }
 
     fn describe_standby(&self) -> String {
         format!(
-            "the standby copy of its claim {:?} on {}, which lacks the writes after {}",
+            "the standby copy of its PVC {:?} on {}, which lacks the writes after {}",
             self.claim, self.node, self.time
         )
     }
@@ -233,15 +233,12 @@ impl FailoverObstacle {
             }
             Self::LocalVolume(claim) => explained(
                 "LocalVolume",
-                format!("the data of its claim {claim:?} is only on this node"),
+                format!("the data of its PVC {claim:?} is only on this node"),
                 "bring the node back; for the future, run `coracle backup setup URL`, or use the class standby",
             ),
             Self::BackedUpVolume(copy) => explained(
                 "LocalVolume",
-                format!(
-                    "the data of its claim {:?} is only on this node and in the backup of {}",
-                    copy.claim, copy.time
-                ),
+                format!("the data of its PVC {:?} is only on this node and in the backup of {}", copy.claim, copy.time),
                 format!("{RECOVER}; for the future, use the class standby"),
             ),
             Self::StandbyVolume(copy, why) => explained(
@@ -255,7 +252,7 @@ impl FailoverObstacle {
             Self::StandbyMisfit(copy, why) => copy.explain_misfit(why),
             Self::AttachedVolume(claim) => explained(
                 "AttachedVolume",
-                format!("the volume of its claim {claim:?} stays attached to this node"),
+                format!("the volume of its PVC {claim:?} stays attached to this node"),
                 format!("{}; or, {}", ask_for_permit(), declare_off(node)),
             ),
             Self::NodeName => {

@@ -43,7 +43,10 @@ impl<'a> AnnotationReader<'a> {
         let text = self.left.remove(key).filter(|text| !text.is_empty())?;
         let parsed = parse(text);
         if parsed.is_none() {
-            self.report(may_protect(key), format!("the annotation {key} has a value that the gateway cannot apply"));
+            self.report(
+                may_protect(key),
+                format!("the annotation {key} has a value that the Ingress controller cannot apply"),
+            );
         }
         parsed
     }
@@ -77,7 +80,10 @@ impl<'a> AnnotationReader<'a> {
 
     pub fn finish(mut self) -> Vec<EventNotice> {
         for (key, value) in std::mem::take(&mut self.left) {
-            self.report(asks_for_protection(&key, value), format!("the gateway does not apply the annotation {key}"));
+            self.report(
+                asks_for_protection(&key, value),
+                format!("the Ingress controller does not apply the annotation {key}"),
+            );
         }
         self.notices
     }

@@ -120,7 +120,7 @@ impl SecretCache {
             match previous.remove(key) {
                 Some(known) if known.version == version => known,
                 _ => {
-                    let warn = |error: &UnusableCertificate| tracing::warn!(secret = %key, %error, "no certificate for some hosts of the gateway");
+                    let warn = |error: &UnusableCertificate| tracing::warn!(secret = %key, %error, "no certificate for some hosts of the Ingress controller");
                     ParsedCertificate { version, certificate: parse(secret).inspect_err(warn) }
                 }
             }

@@ -55,7 +55,7 @@ impl EventNotice {
             Self::ValuesIgnored(text) => ("ValuesIgnored", format!("Coracle's gateway stands in for Traefik. {text}")),
             Self::NotServed(why) => ("NoIngressClass", format!("No controller serves this Ingress: {why}")),
             Self::Taken(why) => ("PathTaken", format!("A route gets no requests: {why}")),
-            Self::TooLarge(why) => ("TooLarge", format!("The gateway leaves out {why}")),
+            Self::TooLarge(why) => ("TooLarge", format!("The Ingress controller leaves out {why}")),
             Self::Refused(why) => ("BackendRefused", format!("A route of this Ingress answers 503: {why}")),
         }
     }

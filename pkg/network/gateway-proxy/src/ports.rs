@@ -54,7 +54,7 @@ impl ListeningPorts {
             socket.stop.trigger();
             // It is closed then. The task does not panic, and nobody else cancels it.
             let _ = socket.accepting.await;
-            tracing::info!(port = address.port(), "the gateway has left a port");
+            tracing::info!(port = address.port(), "the Ingress controller has left a port");
         }
         self.failed.retain(|port, _| wanted.keys().any(|site| site.port == *port));
         self.replace_doors(wanted)?;
@@ -115,7 +115,7 @@ impl ListeningPorts {
                     _ => "check --bind-address, or give --disable ingress",
                 };
                 if !self.failed.contains_key(&port) {
-                    tracing::warn!(port, %error, remedy, "the gateway cannot use a port of this node");
+                    tracing::warn!(port, %error, remedy, "the Ingress controller cannot use a port of this node");
                 }
                 self.failed.insert(port, error);
                 return;

@@ -13,7 +13,8 @@ pub struct RequestRefusal(pub StatusCode, pub &'static str);
 
 impl RequestRefusal {
     pub const NO_ROUTE: Self = Self(StatusCode::NOT_FOUND, "no route matches this host and path");
-    pub const LOADING: Self = Self(StatusCode::SERVICE_UNAVAILABLE, "the gateway has not yet read all routes");
+    pub const LOADING: Self =
+        Self(StatusCode::SERVICE_UNAVAILABLE, "the Ingress controller has not yet read all routes");
     pub const WRONG_ADDRESS: Self = Self(StatusCode::FORBIDDEN, "your address may not use this route");
     pub const UNFIT_REWRITE: Self = Self(StatusCode::BAD_REQUEST, "the rewritten request is not valid");
     pub const UNAUTHORIZED: Self = Self(StatusCode::UNAUTHORIZED, "this route needs authentication");

@@ -140,7 +140,7 @@ const VARIABLES_MAX: usize = 32;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TemplateError {
-    #[error("the gateway does not know the variable ${0}")]
+    #[error("the Ingress controller does not know the variable ${0}")]
     UnknownVariable(String),
     #[error("it has more than {VARIABLES_MAX} variables")]
     TooManyVariables,

@@ -21,7 +21,7 @@ pub fn load_or_issue(file: Option<&Path>) -> Result<Arc<CertifiedKey>, pki::Erro
     let names = Sans { hostnames: vec!["ingress.invalid".to_owned()], ips: Vec::new() };
     let leaf = CertificateAuthority::generate("coracle-ingress")?.issue_server("Coracle Ingress", &[], &names)?;
     if let Some(Err(error)) = file.map(|file| write(file, &leaf)) {
-        tracing::warn!(%error, "cannot save the gateway's own certificate; the next start issues another");
+        tracing::warn!(%error, "cannot save the Ingress controller's own certificate; the next start issues another");
     }
     certified(&leaf)
 }

@@ -30,7 +30,8 @@ use crate::host_ports::{HostPortTarget, HostPorts};
 use crate::isolation::PodIsolation;
 use crate::own_service;
 
-pub const HOST_PORTS_UNKNOWN: &str = "the address may be a host port, and the gateway has not yet read the pods";
+pub const HOST_PORTS_UNKNOWN: &str =
+    "the address may be a host port, and the Ingress controller has not yet read the pods";
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub enum ReferenceUse {
@@ -108,12 +109,12 @@ impl Destinations {
         let is_backend = used != ReferenceUse::Authentication;
         // A request would come back with a server's address, which address lists may admit.
         if is_backend && [HTTP_PORT, HTTPS_PORT].contains(&address.port()) && self.is_of_server(ip) {
-            return Some(format!("{address} is the gateway itself"));
+            return Some(format!("{address} is the Ingress controller itself"));
         }
 
         let AddressTargets { services, bare_pods, is_complete } = self.targets_of((ip, address.port()).into());
         if is_backend && services.iter().any(|service| own_service::is_own(service)) {
-            return Some(format!("{address} is the gateway's own Service"));
+            return Some(format!("{address} is the Ingress controller's own Service"));
         }
         let is_listed =
             || self.indices().slices.get(&ip.to_string()).iter().any(|own| own.metadata.namespace == namespace);

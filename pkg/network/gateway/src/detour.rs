@@ -31,9 +31,13 @@ pub async fn begin(config: &Config, sites: &[ListenerAddress], needs_addresses: 
         others.extend(v4.into_iter().chain(v6));
     }
     match nft::apply(&script(config.address, sites, &others)).await {
-        Ok(()) if others.is_empty() => tracing::info!("new connections to the gateway wait for its next start"),
-        Ok(()) => tracing::info!(to = ?others, "new connections to the gateway go to another server"),
-        Err(error) => tracing::warn!(%error, "new connections to the gateway are refused until its next start"),
+        Ok(()) if others.is_empty() => {
+            tracing::info!("new connections to the Ingress controller wait for its next start")
+        }
+        Ok(()) => tracing::info!(to = ?others, "new connections to the Ingress controller go to another server"),
+        Err(error) => {
+            tracing::warn!(%error, "new connections to the Ingress controller are refused until its next start")
+        }
     }
 }
 

@@ -40,7 +40,7 @@ impl<'a> SettingsByHost<'a> {
         let closure = settings.find_protection_of_host(&ingress.metadata.annotations).map(|key| {
             let owner = ObjectKey::of(ingress);
             Arc::from(format!(
-                "the Ingress {owner} protects the whole host with {key}, which the gateway does not apply"
+                "the Ingress {owner} protects the whole host with {key}, which the Ingress controller does not apply"
             ))
         });
         if closure.is_none() && settings.server_snippet.is_none() {

@@ -29,7 +29,7 @@ impl ServiceSettings {
     pub fn of_annotations(annotations: &BTreeMap<String, String>, service: &str) -> Self {
         let own = || annotations.iter().filter(|(key, _)| is_of_controller(key));
         if own().try_fold(BYTES_MAX, |room, (key, text)| room.checked_sub(key.len() + text.len())).is_none() {
-            let why = format!("the gateway reads no more than {BYTES_MAX} bytes of the annotations");
+            let why = format!("the Ingress controller reads no more than {BYTES_MAX} bytes of the annotations");
             return Self { notices: vec![EventNotice::Closed(why)], ..Self::default() };
         }
 

@@ -172,9 +172,9 @@ impl IngressSources {
     pub fn find_missing_target(&self, key: &ObjectKey) -> Option<String> {
         match self.services.get_key(&self.alias_target(key)?) {
             None => Some(format!("the ExternalName {key} names no existing Service")),
-            Some(target) if target.spec.kind == "ExternalName" => {
-                Some(format!("the ExternalName {key} names another ExternalName, which the gateway does not follow"))
-            }
+            Some(target) if target.spec.kind == "ExternalName" => Some(format!(
+                "the ExternalName {key} names another ExternalName, which the Ingress controller does not follow"
+            )),
             Some(_) => None,
         }
     }
@@ -201,7 +201,7 @@ impl IngressSources {
     /// Says why a backend can have no endpoints.
     pub fn find_missing(&self, key: &ObjectKey, wanted: &BackendPort) -> Option<String> {
         if key.name.is_empty() {
-            return Some("the gateway routes only to Services".to_owned());
+            return Some("the Ingress controller routes only to Services".to_owned());
         }
         let Some(service) = self.services.get_key(key) else {
             return Some(format!("the Service {key} does not exist"));

@@ -274,8 +274,9 @@ impl RouteController {
     fn traefik_values(&self, classes: &OwnClasses, findings: &mut PendingNotices) -> TraefikValues {
         let sources = self.sources.as_ref().filter(|_| classes.stands_in_for(AbsentController::Traefik));
         if sources.is_some_and(|sources| !sources.traefik_config.is_known()) {
-            let closure =
-                Some("the gateway has not yet read the HelmChartConfig traefik, which may protect it".to_owned());
+            let closure = Some(
+                "the Ingress controller has not yet read the HelmChartConfig traefik, which may protect it".to_owned(),
+            );
             return TraefikValues { closure, ..TraefikValues::default() };
         }
 

@@ -113,7 +113,8 @@ impl TraefikValues {
 
     /// Values that the gateway cannot read may hold a protection.
     fn close_for(&mut self, unread: &str) {
-        self.closure = Some(format!("the gateway cannot read all values of the HelmChartConfig traefik: {unread}"));
+        self.closure =
+            Some(format!("the Ingress controller cannot read all values of the HelmChartConfig traefik: {unread}"));
         self.ignored.push(unread.to_owned());
     }
 
@@ -125,7 +126,7 @@ impl TraefikValues {
         let (port, setting) = of_port.unwrap_or_default();
         let setting = setting.trim_start_matches("http.");
         if ["middlewares", "tls.options"].contains(&setting) || key.starts_with("tlsoptions.default.clientauth") {
-            self.closure = Some(format!("the gateway does not apply {name} of the HelmChartConfig traefik"));
+            self.closure = Some(format!("the Ingress controller does not apply {name} of the HelmChartConfig traefik"));
             return false;
         }
         let is_range =

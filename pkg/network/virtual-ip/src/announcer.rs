@@ -107,7 +107,7 @@ impl<'a> VipAnnouncer<'a> {
 
     async fn take(&mut self, address: IpAddr) {
         let Some(&answers) = self.wanted.get(&address) else { return };
-        tracing::info!(%address, interface = self.link.name, "taking a virtual address");
+        tracing::info!(%address, interface = self.link.name, "taking a virtual IP");
         if answers == ArpResponder::Kernel {
             self.lend(address, LIFETIME).await;
         } else if let Err(error) = self.neighbours.listen_for(address) {
@@ -121,7 +121,7 @@ impl<'a> VipAnnouncer<'a> {
         if self.wanted.get(&address) == Some(&ArpResponder::Kernel)
             && let Err(error) = self.netlink.delete_address(self.link.index, address).await
         {
-            tracing::warn!(%address, %error, "a virtual address stays for another {} s", LIFETIME.as_secs());
+            tracing::warn!(%address, %error, "a virtual IP stays for another {} s", LIFETIME.as_secs());
         }
     }
 
@@ -138,7 +138,7 @@ impl<'a> VipAnnouncer<'a> {
         if let Err(error) = self.netlink.lend_address(self.link.index, address, lifetime).await
             && client::should_log(("lend", address))
         {
-            tracing::warn!(%address, %error, "cannot put a virtual address on the interface");
+            tracing::warn!(%address, %error, "cannot put a virtual IP on the interface");
         }
     }
 
@@ -185,10 +185,10 @@ impl<'a> VipAnnouncer<'a> {
         let mac = heard.by;
         match user {
             ConflictingHost::Leader => {
-                tracing::info!(%address, %mac, "leaving a virtual address to a machine that may be the leader")
+                tracing::info!(%address, %mac, "leaving a virtual IP to a machine that may be the leader")
             }
             ConflictingHost::Stranger => {
-                tracing::error!(%address, %mac, "another machine has the virtual address; waiting until it is free")
+                tracing::error!(%address, %mac, "another machine has the virtual IP; waiting until it is free")
             }
         }
     }

@@ -15,7 +15,7 @@ const SECONDS: u32 = 60;
 pub async fn pass_connections_to(predecessor: &Heartbeat, addresses: &[IpAddr], link: u32) {
     let script: String = predecessor.addresses.iter().flatten().filter_map(|to| script(*to, addresses, link)).collect();
     if let Err(error) = nft::apply(&script).await {
-        tracing::warn!(%error, "open connections to the virtual addresses break, as they cannot be passed on");
+        tracing::warn!(%error, "open connections to the virtual IPs break, as they cannot be passed on");
     }
 }
 

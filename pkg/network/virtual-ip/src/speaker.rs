@@ -111,7 +111,7 @@ impl Speaker<'_> {
                 return Err(error);
             }
             if client::should_log("heartbeat on the link") {
-                tracing::warn!(interface = self.link.name, %error, "cannot send heartbeats for the virtual addresses");
+                tracing::warn!(interface = self.link.name, %error, "cannot send heartbeats for the virtual IPs");
             }
         }
         if let Some(spread) = &mut self.spread {
@@ -147,20 +147,20 @@ impl Speaker<'_> {
             (_, Some(last)) if self.election.relieves(&last) => "their server loses packets",
             _ => "their server is not ready",
         };
-        tracing::info!(reason, "taking the virtual addresses");
+        tracing::info!(reason, "taking the virtual IPs");
         if let Some(last) = living.filter(|last| last.fitness.is_leaving) {
             let addresses: Vec<_> = self.wanted().into_keys().collect();
             let passing = handover::pass_connections_to(&last, &addresses, self.link.index);
             // After a longer silence, a third server would take over.
             if timeout(INTERVAL * 4, passing).await.is_err() {
-                tracing::warn!("open connections to the virtual addresses break, as nft is too slow");
+                tracing::warn!("open connections to the virtual IPs break, as nft is too slow");
             }
         }
         self.follow(predecessor.is_some_and(|last| !last.defers)).await;
     }
 
     async fn end(&mut self) {
-        tracing::info!("another server has taken the virtual addresses");
+        tracing::info!("another server has taken the virtual IPs");
         // A server that stops needs them on its interface to finish its connections.
         if !self.election.own.fitness.is_leaving {
             self.announcer.set(BTreeMap::new(), |_| false).await;

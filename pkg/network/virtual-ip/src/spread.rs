@@ -35,7 +35,7 @@ impl ApiBalancer {
             return;
         }
         if let Err(error) = nft::apply(&script).await {
-            tracing::warn!(%error, "cannot spread the connections to the virtual address");
+            tracing::warn!(%error, "cannot spread the connections to the virtual IP");
         }
         self.applied = Some((script, Instant::now()));
     }

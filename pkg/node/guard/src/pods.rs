@@ -27,7 +27,7 @@ pub enum Error {
     #[error("feeding the watchdog: {0}")]
     Feed(io::Error),
     #[error(
-        "a pod whose permit has ended still has a process or a volume; the watchdog resets this machine unless they go"
+        "a pod whose permit has ended still has a process or a volume; the watchdog reboots this machine unless they go"
     )]
     Overdue,
     #[error("the pod's sandbox has no process in the pod's control group")]

@@ -98,7 +98,7 @@ impl fmt::Display for Coverage {
         if !self.covered.is_empty() {
             let (shown, others) = self.covered.split_at(self.covered.len().min(COVERED_SHOWN));
             let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-            line(format!("Claims with a backup: {}{more}.", shown.join(", ")))?;
+            line(format!("PVCs with a backup: {}{more}.", shown.join(", ")))?;
         }
         if !self.opted_out.is_empty() {
             line(format!("Opted out of backups: {}.", self.opted_out.join(", ")))?;
@@ -113,8 +113,6 @@ impl fmt::Display for Coverage {
             line(if names.is_empty() { format!("- {message}") } else { format!("- {message} ({names})") })?;
             line(format!("  {remedy}"))?;
         }
-        line(format!(
-            "To accept one of these, give its claim or else its workload the annotation {BACKUP_CHOICE}=none."
-        ))
+        line(format!("To accept one of these, give its PVC or else its workload the annotation {BACKUP_CHOICE}=none."))
     }
 }

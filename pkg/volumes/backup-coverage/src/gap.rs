@@ -10,7 +10,7 @@ use crate::workload::WorkloadName;
 
 const OWN_TOOLS: &str =
     "Back it up with the tools of that storage. A recovered cluster uses it again if it still exists.";
-const USE_A_CLAIM: &str = "Move the data to a claim of the class local-path, or back it up yourself.";
+const USE_A_CLAIM: &str = "Move the data to a PVC of the class local-path, or back it up yourself.";
 
 /// Lost data comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -46,13 +46,13 @@ impl CoverageGap {
         let claim = volume.claim_name();
         if volume.is_released {
             let name = &volume.name;
-            let message = format!("the volume {name} keeps the data of the deleted claim {claim}, and has no backup");
-            let remedy = format!("Bind it to a claim again, or give it up: `coracle kubectl delete pv {name}`.");
+            let message = format!("the volume {name} keeps the data of the deleted PVC {claim}, and has no backup");
+            let remedy = format!("Bind it to a PVC again, or give it up: `coracle kubectl delete pv {name}`.");
             return Self::new(GapKind::ReleasedVolume, name, message, &remedy);
         }
 
         if volume.backups_have_stopped {
-            let message = format!("the data of the claim {claim} gets no more backups");
+            let message = format!("the data of the PVC {claim} gets no more backups");
             return Self::new(GapKind::Claim, &claim, message, "`coracle backup setup` turns them on again.");
         }
 
@@ -64,7 +64,7 @@ impl CoverageGap {
             ),
             DataPlace::Remote(storage) => (format!(": it is on {storage}"), OWN_TOOLS.to_owned()),
         };
-        Self::new(GapKind::Claim, &claim, format!("the data of the claim {claim} has no backup{why}"), &remedy)
+        Self::new(GapKind::Claim, &claim, format!("the data of the PVC {claim} has no backup{why}"), &remedy)
     }
 
     pub(crate) fn of_host_path(path: &str) -> Self {

@@ -98,7 +98,7 @@ fn diagnose(name: &WorkloadName, workload: &Workload, now: &ClusterObjects) -> S
 fn placement_remedy(name: &WorkloadName, workload: &Workload) -> String {
     let mut remedy = "Add a machine on which it can run.".to_owned();
     if workload.needs.claims().next().is_some() {
-        let command = format!("coracle volume move -n {} CLAIM --to NODE", name.namespace);
+        let command = format!("coracle volume move -n {} PVC --to NODE", name.namespace);
         remedy.push_str(&format!(" If its volume then holds it back, run `{command}`."));
     }
     remedy

@@ -66,7 +66,7 @@ fn a_claim_of_any_kind_is_covered_or_named() {
         assert!(text.contains(expected), "{text}");
 
         objects.set_backups(["disk".to_owned()]);
-        assert_eq!(Coverage::of(&objects).to_string(), "Claims with a backup: shop/data.\n");
+        assert_eq!(Coverage::of(&objects).to_string(), "PVCs with a backup: shop/data.\n");
     }
 }
 
@@ -81,7 +81,7 @@ fn a_backup_counts_only_in_the_present_bucket_and_while_more_follow() {
         (local.record.backup.is_expected, local.record.backup.has_old_destination) = (is_expected, has_old_destination);
         Coverage::of(&cluster(&vec![("persistentvolumes", json!(local.to_object().unwrap()))])).to_string()
     };
-    assert_eq!(text(true, false), "Claims with a backup: shop/data.\n");
+    assert_eq!(text(true, false), "PVCs with a backup: shop/data.\n");
     assert!(text(true, true).contains("shop/data has no backup"));
     assert!(text(false, false).contains("shop/data gets no more backups"));
 }

@@ -18,7 +18,7 @@ pub enum CopyObstacle {
     AwaitsRestore,
     #[error("the volume has not been compared with the disks of the nodes yet")]
     Unconfirmed,
-    #[error("the search for earlier backups of this claim has not succeeded yet; see the claim's Events")]
+    #[error("the search for earlier backups of this PVC has not succeeded yet; see the PVC's Events")]
     Unchecked,
 }
 

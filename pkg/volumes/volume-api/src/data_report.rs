@@ -92,8 +92,8 @@ pub fn earlier_backup(volume: &LocalVolume) -> Option<String> {
         if *time == Timestamp::UNIX_EPOCH { "that does not open".to_owned() } else { format!("of {}", format(*time)) };
     let claim = arguments(volume);
     Some(format!(
-        "it began empty, and an earlier claim of this name has a backup {backup}; {}; \
-         `coracle volume acknowledge {claim}` keeps the claim as it is",
+        "it began empty, and an earlier PVC of this name has a backup {backup}; {}; \
+         `coracle volume acknowledge {claim}` keeps the PVC as it is",
         choice(&volume.claim)
     ))
 }
@@ -102,7 +102,7 @@ pub fn earlier_backup(volume: &LocalVolume) -> Option<String> {
 pub fn open_search(volume: &LocalVolume) -> Option<(&'static str, &'static str, String)> {
     let record = &volume.record;
     let is_open = record.beginning == Beginning::Unchecked && (record.backup.is_expected || record.is_excluded);
-    let text = "it began empty, and the search for backups of an earlier claim of this name has not ended";
+    let text = "it began empty, and the search for backups of an earlier PVC of this name has not ended";
     is_open.then(|| (BACKUP_AVAILABLE, "Searching", text.to_owned()))
 }
 

@@ -108,7 +108,7 @@ pub fn conditions(volume: &LocalVolume, now: Timestamp) -> Vec<PersistentVolumeC
     let record = &volume.record;
     let has_come = |time: Option<Timestamp>| time.is_some_and(|time| time <= now);
     let backup = match record.is_excluded {
-        true => Some(condition(BACKED_UP, false, "Excluded", "The claim has opted out of backups".to_owned())),
+        true => Some(condition(BACKED_UP, false, "Excluded", "The PVC has opted out of backups".to_owned())),
         false if lacks_backup(volume) && record.backup.failure.is_none() => {
             Some(condition(BACKED_UP, false, "NoBackup", "The volume has no backup yet".to_owned()))
         }
@@ -130,7 +130,7 @@ fn last_backup_problem(volume: &LocalVolume) -> Option<String> {
     let LocalVolume { name, claim, node, record, .. } = volume;
     let failure = record.backup.failure.as_ref().filter(|_| volume.awaits_last_backup())?;
     Some(format!(
-        "deleted claim {claim}: its last backup fails: {}. Its data stays on {node} meanwhile; \
+        "deleted PVC {claim}: its last backup fails: {}. Its data stays on {node} meanwhile; \
          `kubectl annotate pv {name} {BACKUP_CHOICE}=none` gives that backup up",
         failure.message
     ))

@@ -32,7 +32,7 @@ pub enum Error {
     )]
     Occupied(PathBuf),
     #[error(
-        "{0:?} is a mount point or a link, so Coracle cannot set its data aside; move the data away, or restore into a new claim"
+        "{0:?} is a mount point or a link, so Coracle cannot set its data aside; move the data away, or restore into a new PVC"
     )]
     Immovable(PathBuf),
     #[error(transparent)]

@@ -128,7 +128,7 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
     for volume in volumes {
         let ClaimName { namespace, name } = &volume.volume.claim;
         let warnings = volume.finish_backup(&task.purpose, &policy, outcome.time)?;
-        outcome.warnings.extend(warnings.iter().map(|warning| format!("{warning} (claim {namespace}/{name})")));
+        outcome.warnings.extend(warnings.iter().map(|warning| format!("{warning} (PVC {namespace}/{name})")));
     }
     Ok(outcome)
 }

@@ -7,21 +7,21 @@ use volume_api::data_report::{choice, list_command};
 /// for `--together`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error("there is no claim {0}; -n names its namespace")]
+    #[error("there is no PVC {0}; -n names its namespace")]
     NoClaim(ObjectKey),
-    #[error("the claim {0} has no volume yet")]
+    #[error("the PVC {0} has no volume yet")]
     NoVolume(ObjectKey),
     #[error("the claim {0} names the volume {1}, which belongs to another claim")]
     ForeignVolume(ObjectKey, String),
-    #[error("the volume of the claim {0} is not a directory of the provisioner {provisioner}", provisioner = volume_binding::LOCAL_PATH)]
+    #[error("the volume of the PVC {0} is not a directory of the provisioner {provisioner}", provisioner = volume_binding::LOCAL_PATH)]
     NotLocal(ObjectKey),
     #[error("{0} has a hand-written volume, which stays on {1} unless that node is lost")]
     HandWritten(ObjectKey, String),
-    #[error("the deleted claim {0} is still getting its last backup; try again, or see `coracle status`")]
+    #[error("the deleted PVC {0} is still getting its last backup; try again, or see `coracle status`")]
     LastBackupPending(ObjectKey),
-    #[error("the claim {0} is being deleted; wait until it is gone")]
+    #[error("the PVC {0} is being deleted; wait until it is gone")]
     Deleting(ObjectKey),
-    #[error("--as: the claim {0} exists; choose another name")]
+    #[error("--as: the PVC {0} exists; choose another name")]
     NameTaken(ObjectKey),
     #[error("{0} is an ephemeral volume, which ends with its pod")]
     Ephemeral(ObjectKey),
@@ -76,13 +76,13 @@ pub enum Refusal {
     #[error("{0} has no version {1:?} among its backups or on a node that answers; see `{list}`", list = list_command(.0))]
     NoVersion(ObjectKey, String),
     #[error(
-        "the pod also needs {0}, which has no version of that instant and is not on {1}; restore each claim by itself"
+        "the pod also needs {0}, which has no version of that instant and is not on {1}; restore each PVC by itself"
     )]
     PartnerWithoutVersion(ObjectKey, String),
     #[error("{0} has no standby copy; `coracle recover` takes a backup")]
     NoStandby(ObjectKey),
     #[error(
-        "the pod also needs {0}, which has no standby copy on {1}; `coracle recover` takes the newest source of each claim"
+        "the pod also needs {0}, which has no standby copy on {1}; `coracle recover` takes the newest source of each PVC"
     )]
     PartnerWithoutStandby(ObjectKey, String),
     #[error(
@@ -95,7 +95,7 @@ pub enum Refusal {
     #[error("{0} has no backup; see `coracle backup ls`")]
     NoBackup(ObjectKey),
     #[error(
-        "node {1} has the data of {0}, but no backup describes the claim; create the claim without its pod, and repeat this"
+        "node {1} has the data of {0}, but no backup describes the PVC; create the PVC without its pod, and repeat this"
     )]
     Undescribed(ObjectKey, String),
     #[error("{0} has no backup up to that time; see `coracle backup ls`")]

@@ -125,7 +125,7 @@ pub fn problems(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<String> {
     let mut problems = report::problems(volume, facts.now);
     if volume.is_bound() && volume.record.fault.is_none() && !facts.nodes.contains_key(&volume.node) {
         problems.push(format!(
-            "claim {}: its node {} no longer exists; `coracle recover` takes its newest copy",
+            "PVC {}: its node {} no longer exists; `coracle recover` takes its newest copy",
             volume.claim, volume.node
         ));
     }
@@ -150,8 +150,8 @@ fn returned_writes(facts: &ClusterFacts, volume: &LocalVolume, old: &OldDirector
         None => data_report::choice(claim),
     };
     Some(format!(
-        "claim {claim}: node {} has returned with a directory that may have writes that the claim lacks; {remedy}; \
-         `coracle volume acknowledge -n {} {}` keeps the claim as it is",
+        "PVC {claim}: node {} has returned with a directory that may have writes that the PVC lacks; {remedy}; \
+         `coracle volume acknowledge -n {} {}` keeps the PVC as it is",
         old.node, claim.namespace, claim.name
     ))
 }

@@ -133,7 +133,7 @@ impl BackupPlace {
                         if wrong_keys == names.len() || error.is_temporary() {
                             return Err(from_bucket(error));
                         }
-                        warnings.push(format!("claim {}: {error}", name.claim));
+                        warnings.push(format!("PVC {}: {error}", name.claim));
                     }
                 }
             }

@@ -102,7 +102,7 @@ impl ShelfContents {
     fn add(&mut self, name: &RepositoryName, copies: StoredCopies) {
         for id in &copies.unreadable {
             self.warnings.push(format!(
-                "claim {}: a backup is skipped, because its file {name}/snapshots/{id} is damaged",
+                "PVC {}: a backup is skipped, because its file {name}/snapshots/{id} is damaged",
                 name.claim
             ));
         }
@@ -134,12 +134,12 @@ impl From<ShelfContents> for BackupListing {
             let claim = &repository.claim;
             if let (BackupOrigin::Dropped, Some(line)) = (origin, copy.backup.line()) {
                 let why = "that one was dropped, or ran beside this one";
-                skipped.insert(format!("claim {claim}: backups of the cluster {} are skipped, because {why}", line.id));
+                skipped.insert(format!("PVC {claim}: backups of the cluster {} are skipped, because {why}", line.id));
             }
 
             let Ok(description) = json::from_str(&copy.description) else {
                 skipped.insert(format!(
-                    "claim {claim}: the backup {} is skipped, because it does not describe its volume",
+                    "PVC {claim}: the backup {} is skipped, because it does not describe its volume",
                     copy.id
                 ));
                 continue;

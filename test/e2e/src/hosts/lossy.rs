@@ -100,7 +100,7 @@ fn gives_way(hosts: &[Host], percent: u8) -> anyhow::Result<()> {
     }
     let roles = Roles::of(hosts)?;
     let leases = k.run(holders)?;
-    println!("  leader: {}, virtual addresses: {:?}, Leases: {leases}", roles.leader, roles.holders);
+    println!("  leader: {}, virtual IPs: {:?}, Leases: {leases}", roles.leader, roles.holders);
     let allowed = |failed: &Vec<u32>| failed.len() * 100 < FAILURES_MAX_PERCENT * requests(WATCHED) as usize;
     ensure!(late.iter().all(allowed), "too many requests failed");
     ensure!(roles.leader != lossy.name && !roles.holders.contains(&lossy.name), "a role stays");
@@ -163,7 +163,7 @@ impl Roles {
         };
         let elections = logs.lines().filter(|line| line.contains("the store has a leader")).filter_map(election);
         let (term, leader) = elections.max().context("no log names a leader")?;
-        Ok(Self { leader, term, holders, takeovers: logs.matches("taking the virtual addresses").count() })
+        Ok(Self { leader, term, holders, takeovers: logs.matches("taking the virtual IPs").count() })
     }
 }
 

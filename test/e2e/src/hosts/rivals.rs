@@ -93,7 +93,7 @@ fn of_other_cluster(servers: &mut [Host], stranger: &mut Host) -> anyhow::Result
         servers[holder].relaunch()?;
         servers[0].kubectl_at(VIP)?.until_ok("get --raw /readyz")?;
         let log = stranger.log_tail(usize::MAX);
-        ensure!(!log[earlier_log..].contains("taking a virtual address"), "the other cluster had the address");
+        ensure!(!log[earlier_log..].contains("taking a virtual IP"), "the other cluster had the address");
         Ok(())
     })?;
     step("it joins by the remedy", || {

@@ -40,7 +40,7 @@ pub async fn run(server: &ServerSnapshots, options: BackupListOptions) -> anyhow
             BackupPlaceOptions { data_dir: server.0.data_dir.clone(), snapshot_dir: Some(server.directory()), bucket };
         Some(VersionList::read(&client, &place, namespace.as_deref(), claim.as_deref()).await?)
     } else {
-        let why = "no server answers, so the claims are not listed; `coracle backup test FILE` reads their backups";
+        let why = "no server answers, so the PVCs are not listed; `coracle backup test FILE` reads their backups";
         if claim.is_some() || namespace.is_some() {
             bail!(why);
         }

@@ -92,7 +92,7 @@ async fn back_up_volumes(cluster: &VolumeCluster, options: &BackupNowOptions, ar
     }
     ensure!(
         are_on,
-        "the data of claims gets no backups; `coracle backup setup URL` turns them on, or without a bucket \
+        "the data of PVCs gets no backups; `coracle backup setup URL` turns them on, or without a bucket \
          `coracle settings set volume-backups=true`"
     );
 

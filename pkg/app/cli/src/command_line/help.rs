@@ -29,7 +29,7 @@ const RARE_BACKUP_FLAGS: [&str; 6] =
 const COMMON_VOLUME_COMMANDS: [&str; 3] = ["ls", "move", "standby"];
 const AFTER_BACKUP: &str = "\
 `coracle recover` brings back an application, the data of a lost node, or everything.
-`coracle volume move` moves a claim's data to another node.
+`coracle volume move` moves a PVC's data to another node.
 For single steps, such as deleting a backup, see `coracle help snapshot` and `coracle help volume`.";
 
 pub(super) fn improve(cli: Command) -> Command {

@@ -32,8 +32,8 @@ const KUBECTL_VERBS: &str = "annotate api-resources api-versions apply attach au
 const OTHER_HABITS: [(&[&str], &str); 11] = [
     (&["install", "upgrade", "update", "self-update", "cluster install", "cluster upgrade", "cluster update"],
         "run install.sh of the release on this machine, or `coracle cluster apply` for the machines of a cluster.yaml"),
-    (&["uninstall"], "the program coracle-uninstall removes Coracle from this machine"),
-    (&["killall"], "the program coracle-killall stops Coracle and its pods on this machine"),
+    (&["uninstall"], "the command coracle-uninstall removes Coracle from this machine"),
+    (&["killall"], "the command coracle-killall stops Coracle and its pods on this machine"),
     (&["init"], "`coracle server` starts a cluster on this machine, and `coracle cluster init` describes one with several machines"),
     (&["join"], "use `coracle agent --server URL --token TOKEN`, or the same flags with `coracle server`"),
     (&["restart"], "use `systemctl restart coracle`, or coracle-agent on an agent"),

@@ -79,7 +79,7 @@ pub fn volumes(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
             DataRole::Copy { .. } => "a standby copy",
             DataRole::SetAside { .. } => "earlier data",
         };
-        items.push((format!("{what} of {}", claim.as_deref().unwrap_or("a claim")), path_of(&held)));
+        items.push((format!("{what} of {}", claim.as_deref().unwrap_or("a PVC")), path_of(&held)));
     }
 
     // A volume of version 0.3.0 has no stamp, and its class may have given it any name.

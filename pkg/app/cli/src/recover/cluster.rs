@@ -162,7 +162,7 @@ fn print_rest(request: &RecoveryRequest, server: &LocalService, journal: &Recove
         Some(_) => {
             println!("The data that a backup replaces is set aside.")
         }
-        None => println!("If a node still has newer data, the claim gets that instead."),
+        None => println!("If a node still has newer data, the PVC gets that instead."),
     }
 }
 

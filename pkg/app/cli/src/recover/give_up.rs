@@ -55,7 +55,7 @@ pub fn of_cluster(request: &RecoveryRequest) -> anyhow::Result<()> {
         format!("this server has no unfinished recovery of the cluster; for a namespace: {}", way_out(Some("NAME")))
     })?;
 
-    println!("The recovery is given up. The restored objects stay, and claims may lack their data.");
+    println!("The recovery is given up. The restored objects stay, and PVCs may lack their data.");
     if request.confirm()? {
         journal.end(request.data_dir())?;
     }

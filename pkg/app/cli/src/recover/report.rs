@@ -87,7 +87,7 @@ pub fn print_undo(undo: &Undo) {
         (ObjectAction::Hold, "These workloads stop until their data is back:"),
         (
             ObjectAction::Stop,
-            "These later workloads use the claims, and stay stopped until you scale, resume or delete them:",
+            "These later workloads use the PVCs, and stay stopped until you scale, resume or delete them:",
         ),
     ] {
         let names = Vec::from_iter(undo.objects.objects(action).map(|it| printable(&import::describe(&it.body))));
@@ -113,7 +113,7 @@ pub fn print_notes(undo: &Undo) {
     }
     for claim in &undo.data.left_out {
         eprintln!(
-            "warning: {claim} shares a pod with a recovered claim, and keeps its later data. To take both back, name their workload with --to TIME"
+            "warning: {claim} shares a pod with a recovered PVC, and keeps its later data. To take both back, name their workload with --to TIME"
         );
     }
     if let DataWish::Before(moment) = undo.goal.data {
@@ -141,7 +141,7 @@ pub fn warn_of_exceptions(promised: &[PromisedData], moment: Option<Timestamp>) 
     let Some(moment) = moment else { return };
     for row in promised.iter().filter(|row| !row.is_of(moment)) {
         eprintln!(
-            "warning: {} does not go back to {moment}: it, or another claim of its pod, has no backup up to then",
+            "warning: {} does not go back to {moment}: it, or another PVC of its pod, has no backup up to then",
             row.claim
         );
     }

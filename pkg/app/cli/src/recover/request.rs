@@ -72,7 +72,7 @@ fn take_application(options: &mut RecoverOptions) -> Result<Option<ObjectName>, 
     }
     if let Some(id) = &options.version {
         let wrong =
-            "--version: not the ID of a cluster; for a claim, run: coracle recover -n NAMESPACE pvc/NAME --version ID";
+            "--version: not the ID of a cluster; for a PVC, run: coracle recover -n NAMESPACE pvc/NAME --version ID";
         source.line = Some(id.parse().map_err(|_| wrong)?);
     }
     Ok(None)

@@ -60,7 +60,7 @@ async fn explain_no_work(
         UndoOrigin::Present if request.context.lacks_key() => {
             bail!("this machine's snapshots show no change of {name}. {}", key_advice(command));
         }
-        UndoOrigin::Present => println!("{name} has no recent change to undo. --to TIME goes back to a moment."),
+        UndoOrigin::Present => println!("{name} has no recent change to undo. --to TIME goes back to a point in time."),
         UndoOrigin::State(_) | UndoOrigin::Change(_) => println!("{name} is as it was in that state."),
     }
     if matches!(undo.origin, UndoOrigin::Recovered) { Ok(()) } else { print_versions(request, running, undo).await }

@@ -94,7 +94,7 @@ impl VolumeDrill {
                 Ok(Some(copy)) => verify(place, &volume.repository(), &secret, copy).await.map(|()| copy),
                 Ok(None) if volume.record.is_excluded || volume.node.is_empty() => continue,
                 Ok(None) => {
-                    notes.push(format!("the data of the claim {} has no backup", volume.claim));
+                    notes.push(format!("the data of the PVC {} has no backup", volume.claim));
                     continue;
                 }
                 Err(error) => Err(error),
@@ -146,7 +146,7 @@ pub fn check_whole(results: &[DrilledVolume]) -> anyhow::Result<()> {
     let damaged: Vec<&str> = results.iter().filter(|it| it.problem.is_some()).map(|it| it.claim.as_str()).collect();
     ensure!(
         damaged.is_empty(),
-        "the data of these claims cannot be restored: {}; `coracle backup now --verify` stores it anew",
+        "the data of these PVCs cannot be restored: {}; `coracle backup now --verify` stores it anew",
         damaged.join(", ")
     );
     Ok(())

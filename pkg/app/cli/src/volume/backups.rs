@@ -106,7 +106,7 @@ impl BackupCatalogue {
             eprintln!("warning: {warning}");
         }
         for (name, why) in &found.unreadable {
-            eprintln!("warning: claim {}: {why}", name.claim);
+            eprintln!("warning: PVC {}: {why}", name.claim);
         }
 
         if let Some(elsewhere) = &self.elsewhere {
@@ -181,7 +181,7 @@ impl BackupCatalogue {
                 let advice = "--id deletes a single one";
                 ensure!(
                     in_use(name).is_none(),
-                    "the claim {} still has this volume, and gets further backups; {advice}",
+                    "the PVC {} still has this volume, and gets further backups; {advice}",
                     name.claim
                 );
                 self.check_locks(name).await?;

@@ -132,7 +132,7 @@ async fn create(
     request: Operation,
 ) -> anyhow::Result<()> {
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    let claim = objects::claim(facts, namespace, plan).context("the backup does not describe its claim")?;
+    let claim = objects::claim(facts, namespace, plan).context("the backup does not describe its PVC")?;
     let written = match claim.metadata.uid {
         Some(_) => claims.replace(&plan.claim, &PostParams::default(), &claim),
         None => claims.create(&PostParams::default(), &claim),

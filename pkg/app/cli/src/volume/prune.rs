@@ -107,12 +107,12 @@ fn obstacle(facts: &ClusterFacts, objects: &[PersistentVolume], held: &HeldData)
     let claim = claim_of(facts, held);
     let Some(volume) = own.or_else(|| facts.volume_of(&claim)) else {
         let waits = facts.claim(&claim)?.status.as_ref().is_none_or(|it| it.phase.as_deref() != Some("Bound"));
-        return waits.then_some("its claim waits for a volume");
+        return waits.then_some("its PVC waits for a volume");
     };
     match survey::verdict(facts, volume) {
         None => Some("an operation has its volume"),
         Some(DataVerdict::Present) if volume.record.beginning != Beginning::Settled => {
-            Some("its claim began empty, and nobody has acknowledged that")
+            Some("its PVC began empty, and nobody has acknowledged that")
         }
         Some(DataVerdict::Present) if volume.record.writes_lost.is_some() => {
             Some("it may have the lost writes, which nobody has acknowledged")
@@ -120,10 +120,10 @@ fn obstacle(facts: &ClusterFacts, objects: &[PersistentVolume], held: &HeldData)
         Some(DataVerdict::Present)
             if volume.record.old_directories.iter().any(|old| old.was_passed_over && old.path == path_of(held)) =>
         {
-            Some("it may have writes that its claim lacks, which nobody has acknowledged")
+            Some("it may have writes that its PVC lacks, which nobody has acknowledged")
         }
         Some(DataVerdict::Present) => None,
-        Some(_) => Some("the present data of its claim is missing, in doubt or out of reach"),
+        Some(_) => Some("the present data of its PVC is missing, in doubt or out of reach"),
     }
 }
 
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn an_orphan_is_offered_only_if_nothing_may_need_it() {
         let mut facts = ClusterFacts { volumes: Vec::new(), ..facts(Some(vec![live()]), Vec::new()) };
-        assert_eq!(offered(&facts, &[]), 0, "its claim waits");
+        assert_eq!(offered(&facts, &[]), 0, "its PVC waits");
 
         facts.claims.clear();
         assert_eq!(offered(&facts, &[]), 1);

@@ -45,7 +45,7 @@ pub async fn back_up(
     names.sort();
     names.dedup();
     if names.is_empty() {
-        eprintln!("No claim has a local volume.");
+        eprintln!("No PVC has a local volume.");
     }
 
     // The first request of a pod starts the backup of all its claims.
@@ -69,7 +69,7 @@ fn backup_result(volume: &LocalVolume, selection: &ClaimSelection) -> Option<Res
     let record = &volume.record;
     Some(match (&record.backup.failure, &record.backup.last) {
         _ if record.backup_request.is_some() => return None,
-        _ if !volume.is_bound() => Err("the claim is gone".to_owned()),
+        _ if !volume.is_bound() => Err("the PVC is gone".to_owned()),
         _ if record.is_excluded && selection.claims.is_empty() => Ok(OPTED_OUT.to_owned()),
         _ if record.is_excluded => Err(OPTED_OUT.to_owned()),
         (Some(failure), _) => Err(failure.message.clone()),
@@ -155,7 +155,7 @@ fn clear(volume: &mut LocalVolume) -> Vec<String> {
         lines.push(format!("{node} has not reported, and may have newer data"));
     }
     if let Beginning::Blank { volume, .. } = &record.beginning {
-        lines.push(format!("the claim does not continue the backups of its earlier volume {volume}"));
+        lines.push(format!("the PVC does not continue the backups of its earlier volume {volume}"));
         record.beginning = Beginning::Settled;
     }
 

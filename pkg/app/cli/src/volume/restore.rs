@@ -60,7 +60,7 @@ pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::R
                 None => claims.push(claim),
             }
         }
-        ensure!(!claims.is_empty(), "{place} has no backup of these claims");
+        ensure!(!claims.is_empty(), "{place} has no backup of these PVCs");
     }
 
     let mut tally = Tally::default();
@@ -74,10 +74,10 @@ pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::R
 
 fn spec_of(options: &RestoreOptions) -> anyhow::Result<OperationSpec> {
     let claims = options.selection.claims.clone();
-    ensure!(options.from_volume.is_none() || claims.len() == 1, "--from-volume takes one claim");
+    ensure!(options.from_volume.is_none() || claims.len() == 1, "--from-volume takes one PVC");
     if let Some(name) = &options.new_name {
-        ensure!(claims.len() == 1, "--as takes one claim");
-        ensure!(is_dns1123_subdomain(name).is_empty(), "--as: {name:?} is not the name of a claim");
+        ensure!(claims.len() == 1, "--as takes one PVC");
+        ensure!(is_dns1123_subdomain(name).is_empty(), "--as: {name:?} is not the name of a PVC");
     }
 
     // A VolumeOperation takes the other claims of the pods by default, and the command only on request.
@@ -225,7 +225,7 @@ fn ask_for_volume(facts: &ClusterFacts, claim: &ObjectKey, volumes: &[String; 2]
         return None;
     }
 
-    eprintln!("The claim {claim} has had unrelated volumes:");
+    eprintln!("The PVC {claim} has had unrelated volumes:");
     for (label, volume) in ["1. the earlier", "2. the later"].into_iter().zip(volumes) {
         let last = facts.backups.entries.iter().rfind(|it| it.repository.volume == *volume).map(|it| it.time);
         let backup = last.map_or("no backup".to_owned(), |time| format!("a backup of {}", format(time)));

@@ -69,13 +69,13 @@ impl VolumeRow {
             activity: operation.map(operation_activity).or_else(|| record_activity(volume)),
             old_directories: record.old_directories.clone(),
             problems: survey::problems(facts, volume),
-            notes: notes.iter().map(|note| format!("claim {}: {note}", volume.claim)).collect(),
+            notes: notes.iter().map(|note| format!("PVC {}: {note}", volume.claim)).collect(),
         }
     }
 
     pub fn describe_work(&self) -> Option<String> {
         let Self { namespace, claim, .. } = self;
-        let work = format!("claim {namespace}/{claim}: {}", self.activity.as_ref()?);
+        let work = format!("PVC {namespace}/{claim}: {}", self.activity.as_ref()?);
         if self.state != "busy" {
             return Some(work);
         }
@@ -129,7 +129,7 @@ mod tests {
         assert_eq!(row(&facts).describe_work(), None);
 
         facts.volumes[0].record.backup_request = Some("1".into());
-        assert_eq!(row(&facts).describe_work().unwrap(), "claim shop/db: waiting for its backup");
+        assert_eq!(row(&facts).describe_work().unwrap(), "PVC shop/db: waiting for its backup");
 
         let busy = VolumeRow { state: "busy", ..row(&facts) };
         assert!(busy.describe_work().unwrap().contains("`coracle volume cancel -n shop db`"));

@@ -46,12 +46,12 @@ impl VersionRow {
             (backup.is_some_and(|entry| entry.is_damaged), "damaged"),
             (backup.is_some_and(|entry| entry.origin == BackupOrigin::Foreign), "from another cluster"),
             (held.is_some_and(|held| held.is_empty), "empty"),
-            (facts.claim(claim).is_none(), "the claim is deleted"),
+            (facts.claim(claim).is_none(), "the PVC is deleted"),
             (volume.is_some_and(|volume| volume.name != version.volume), "from another volume"),
             (version.time.is_some_and(|time| is_in_future(time, facts.now)), "a clock was wrong"),
             (
                 old_directories.any(|old| old.was_passed_over && version.set_aside_as() == Some(&old.id)),
-                "may have writes that the claim lacks",
+                "may have writes that the PVC lacks",
             ),
         ];
 
@@ -129,14 +129,14 @@ impl VersionList {
     pub fn print(&self) {
         if self.rows.is_empty() {
             if self.outcome.is_ok() {
-                eprintln!("No claim has a backup or local data.");
+                eprintln!("No PVC has a backup or local data.");
             }
             return;
         }
 
         let head = ["NAMESPACE", "CLAIM", "VERSION", "KIND", "TIME", "SIZE", "NODE", "NOTE"];
         print_table(head, self.rows.iter().cloned().map(VersionRow::cells));
-        let example = if let [only] = &self.claims[..] { only.clone() } else { ObjectKey::new("NAMESPACE", "CLAIM") };
+        let example = if let [only] = &self.claims[..] { only.clone() } else { ObjectKey::new("NAMESPACE", "NAME") };
         eprintln!("The oldest comes first. To restore one: {}", printable(&restore_command(&example, "VERSION")));
     }
 }
@@ -145,7 +145,7 @@ fn check_complete(facts: &ClusterFacts, unknown_claim: Option<&str>) -> anyhow::
     let unreadable = facts.backups.unreadable.len();
     ensure!(unreadable == 0, "the backups of {unreadable} volumes cannot be read");
     if let Some(name) = unknown_claim {
-        bail!("no claim {name:?} has a backup or local data; see `coracle backup ls`");
+        bail!("no PVC {name:?} has a backup or local data; see `coracle backup ls`");
     }
     Ok(())
 }
@@ -158,7 +158,7 @@ fn warn_of_gaps(facts: &ClusterFacts) {
         eprintln!("warning: {}", printable(warning));
     }
     for (name, why) in &facts.backups.unreadable {
-        eprintln!("warning: claim {}: {}", name.claim, printable(why));
+        eprintln!("warning: PVC {}: {}", name.claim, printable(why));
     }
 }
 
@@ -169,7 +169,7 @@ pub async fn check(
     namespace: &str,
     spec: &OperationSpec,
 ) -> anyhow::Result<Vec<String>> {
-    let ([name], Some(id)) = (&spec.claims[..], spec.version()) else { bail!("--version takes one claim") };
+    let ([name], Some(id)) = (&spec.claims[..], spec.version()) else { bail!("--version takes one PVC") };
     let claim = ObjectKey::new(namespace, name);
     let mut facts = observe::read(client, Some(namespace)).await.map_err(explain)?;
     if facts.volume_of(&claim).is_some_and(|volume| volume.record.granted.is_some()) {

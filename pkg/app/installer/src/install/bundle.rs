@@ -67,7 +67,7 @@ pub(super) fn install(installation: &Installation, chosen: &[&str]) -> anyhow::R
 fn padded(directory: &[u8]) -> anyhow::Result<Vec<u8>> {
     ensure!(
         directory.len() <= PLACE_LENGTH && !directory.contains(&b':'),
-        "INSTALL_CORACLE_BIN_DIR is too long for the programs of the full archive, or has a colon"
+        "INSTALL_CORACLE_BIN_DIR is too long for the binaries of the full archive, or has a colon"
     );
     let mut place = directory.to_vec();
     place.resize(PLACE_LENGTH, b'/');

@@ -58,7 +58,7 @@ pub fn writable(installation: &Installation) -> anyhow::Result<()> {
     let bin_dir = &installation.bin_dir;
     ensure!(
         !is_read_only(bin_dir),
-        "{} is read-only: name another directory for the programs, such as INSTALL_CORACLE_BIN_DIR=/var/lib/coracle-programs/bin",
+        "{} is read-only: name another directory for the binaries, such as INSTALL_CORACLE_BIN_DIR=/var/lib/coracle-programs/bin",
         bin_dir.display()
     );
 
@@ -211,7 +211,7 @@ impl FutureService {
         let overlaps = |directory: &&str| bundle.starts_with(directory) || Path::new(directory).starts_with(&bundle);
         match ["data-dir", "run-dir"].into_iter().filter_map(|key| self.setting(key)).find(overlaps) {
             Some(directory) if !bundled.is_empty() => bail!(
-                "the programs of the full archive would go to {}, but the node uses {directory}: give another INSTALL_CORACLE_BIN_DIR",
+                "the binaries of the full archive would go to {}, but the node uses {directory}: give another INSTALL_CORACLE_BIN_DIR",
                 bundle.display()
             ),
             _ => Ok(()),

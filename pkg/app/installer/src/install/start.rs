@@ -33,7 +33,7 @@ pub fn service(installation: &Installation, future: &FutureService) -> anyhow::R
     let path = installation.variables.get("PATH").map_or("", String::as_str);
     if installation.installed.is_none() && !std::env::split_paths(path).any(|listed| listed == installation.bin_dir) {
         say(&format!(
-            "the programs are in {0}; add it to your PATH: export PATH=$PATH:{0}",
+            "the binaries are in {0}; add it to your PATH: export PATH=$PATH:{0}",
             installation.bin_dir.display()
         ));
     }

@@ -109,7 +109,8 @@ pub async fn unserved(admin: &Client, has_gateway: bool) -> Vec<Problem> {
 
     let names: Vec<_> = ingresses.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     let more = if ingresses.len() > NAMED_MAX { " and more" } else { "" };
-    let message = format!("no server runs the gateway, so none serves the Ingress {}{more}", names.join(", "));
+    let message =
+        format!("no server runs the Ingress controller, so none serves the Ingress {}{more}", names.join(", "));
     let remedy = "If a command has disabled it, `coracle settings unset disable` takes that command back. \
         Otherwise take ingress out of disable in the file of a server that has a node, and restart it.";
     vec![Problem::new(area::NETWORK, "IngressNotServed", "", message, remedy)]

@@ -277,7 +277,7 @@ impl SettingsFollower {
         let node_ips = *context.node_ips.borrow();
         if let Err(error) = virtual_addresses::check(&context.current_options(), &node_ips).await {
             differences.push(Difference {
-                text: format!("cannot hold the virtual addresses: {error:#}"),
+                text: format!("cannot hold the virtual IPs: {error:#}"),
                 remedy: "Correct that server's network or files, and run `systemctl restart coracle` there.".to_owned(),
             });
         }

@@ -156,7 +156,7 @@ impl VolumeReader<'_> {
             if reported.replace(volume.name.clone()).as_ref() != Some(&volume.name) {
                 self.context
                     .observer
-                    .report(&format!("Waiting for the last backup of the deleted claim {}.", volume.claim));
+                    .report(&format!("Waiting for the last backup of the deleted PVC {}.", volume.claim));
             }
             if volume.record.backup.failure.is_some() || !facts.is_reachable(&volume.node) || !patience.lasts().await {
                 return Ok(false);

@@ -73,7 +73,10 @@ impl World {
         }
 
         let recovered = self.recovered_on_blank_machine();
-        for volume in volumes.iter().filter(|volume| !text.contains(&format!("claim {}", volume.claim))) {
+        for volume in volumes
+            .iter()
+            .filter(|volume| !["PVC", "claim"].iter().any(|kind| text.contains(&format!("{kind} {}", volume.claim))))
+        {
             let saved = self.promised_data(volume);
             let has_data = saved.zip(recovered.data_of(&volume.name)).is_some_and(|(saved, it)| it.starts_with(&saved));
             if recovered.running.is_none() || !has_data {

@@ -297,7 +297,7 @@ impl ChartController<'_> {
             &format!("{verb} HelmChart using Job {}/{}", job.namespace(), job.name()),
         );
         if keeps_claims {
-            let text = "A reinstall could delete claims, so this Job upgrades a failed release again instead";
+            let text = "A reinstall could delete PVCs, so this Job upgrades a failed release again instead";
             self.event(chart, EventType::Normal, "KeepsClaims", text);
         }
         Ok(())

@@ -142,7 +142,8 @@ impl<'a> HostPortOwners<'a> {
         for host in hosts.iter().filter(|host| host.may_serve(&service.metadata)) {
             let has_host = || service.status.load_balancer.addresses().flatten().any(|ip| host.public().contains(&ip));
             let of_gateway = service.ports().find(|port| host.gateway_ports.contains(port) && !has_host());
-            let of_gateway = of_gateway.map(|port| format!("port {port} of node {} is used by the gateway", host.name));
+            let of_gateway =
+                of_gateway.map(|port| format!("port {port} of node {} is used by the Ingress controller", host.name));
             match service.ports().find_map(|port| self.obstacle(host, &port)).or(of_gateway) {
                 Some(found) => obstacle = obstacle.or(Some(found)),
                 None => free.push(*host),

@@ -374,5 +374,5 @@ fn a_new_service_takes_no_port_of_a_gateway() {
     let mut hosts = hosts(vec![node(1), node(2)]);
     hosts[0].gateway_ports.push(HostPort::new(80, "TCP"));
     let lines = planned(vec![service("web", 1, &json!({}))], &hosts);
-    assert_eq!(lines, ["web 10.0.0.2 (port 80/TCP of node n1 is used by the gateway)"]);
+    assert_eq!(lines, ["web 10.0.0.2 (port 80/TCP of node n1 is used by the Ingress controller)"]);
 }

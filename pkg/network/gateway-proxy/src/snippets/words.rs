@@ -11,7 +11,7 @@ pub enum SnippetError {
     Syntax,
     #[error("it has more than {0} {1}")]
     TooLarge(usize, &'static str),
-    #[error("the gateway does not support the directive {0:?} with these arguments or at this place")]
+    #[error("the Ingress controller does not support the directive {0:?} with these arguments or at this place")]
     Unsupported(String),
     #[error("{0:?} is too large, or no regular expression in RE2's syntax")]
     Pattern(String),

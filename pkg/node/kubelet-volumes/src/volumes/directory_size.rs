@@ -128,7 +128,7 @@ impl OverRequestAlarm {
         self.last_sent = Some(now);
         let mebibytes = used.div_ceil(1 << 20);
         Some(format!(
-            "The volume uses {mebibytes}Mi, more than the {} that the claim requests. Only the node's disk limits it",
+            "The volume uses {mebibytes}Mi, more than the {} that the PVC requests. Only the node's disk limits it",
             self.request
         ))
     }

@@ -131,7 +131,7 @@ fn tell(kubelet: &Kubelet, pod: &Pod, record: &PermitRecord, entry: Option<&Entr
         Some(Ok(means)) => {
             let backstop = match means {
                 FencingMethod::Network => "",
-                FencingMethod::Watchdog => ", and the watchdog resets the machine if that fails",
+                FencingMethod::Watchdog => ", and the watchdog reboots the machine if that fails",
             };
             let text = format!(
                 "The pod has a permit: its node stops it after {} s without a quorum of the servers{backstop}. It moves \

@@ -187,7 +187,7 @@ impl PodWorker {
         for source in volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref()) {
             let claim = self.objects.claim(pod.namespace(), &source.claim_name).await?;
             let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).filter(|name| !name.is_empty());
-            let unbound = || ObjectError::NotFound { kind: "the volume of the claim", name: source.claim_name.clone() };
+            let unbound = || ObjectError::NotFound { kind: "the volume of the PVC", name: source.claim_name.clone() };
             bound.insert(source.claim_name.as_str(), self.objects.persistent_volume(name.ok_or_else(unbound)?).await?);
         }
         Ok(permit::means(pod, |claim| bound.get(claim).cloned()))

@@ -15,7 +15,7 @@ pub fn next(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
         let fail = |why: &str| endings::fail(facts, operation, &format!("{}: {why}", plan.claim));
         let volume =
             facts.volume(&plan.volume).filter(|it| it.is_bound() && it.claim.namespace == operation.namespace());
-        let Some(volume) = volume else { return fail("the claim is gone") };
+        let Some(volume) = volume else { return fail("the PVC is gone") };
         let record = &volume.record;
         if status.step == OperationStep::Preparing {
             requests.push(Effect::change(volume, |volume| volume.record.backup_request = Some(status.id.clone())));

@@ -57,8 +57,7 @@ pub fn describe(facts: &ClusterFacts, operation: &VolumeOperation, plan: &ClaimP
             "it has no backup, and stays as it is".to_owned()
         }
         (DataSource::Unchanged, OperationAction::Restore) => {
-            "the volume has data, and stays as it is; --replace sets that aside, and --as creates a new claim"
-                .to_owned()
+            "the volume has data, and stays as it is; --replace sets that aside, and --as creates a new PVC".to_owned()
         }
         (DataSource::Unchanged, _) => format!("it is on {to} already"),
         (DataSource::Backup { time, .. }, _) => format!("Restored on {to} from the backup of {}", format(*time)),
@@ -265,7 +264,7 @@ pub fn record_rollback(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str,
 
 fn failure_of(plan: &ClaimPlan, why: &str) -> String {
     if plan.is_new {
-        format!("{why}. The new claim has no data; repeat the restore, or delete the claim")
+        format!("{why}. The new PVC has no data; repeat the restore, or delete the PVC")
     } else if plan.has_work() {
         format!("{why}. The volume stays on {} as it was", plan.state.from)
     } else {

@@ -53,7 +53,7 @@ pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
         }
         if plan.has_work() {
             plan.state = first_state(facts, operation, plan);
-            let prefix = format!("claim {}: ", key(plan));
+            let prefix = format!("PVC {}: ", key(plan));
             let skipped = facts.backups.warnings.iter().filter_map(|text| text.strip_prefix(&prefix));
             plan.state.warnings = skipped.take(1).map(str::to_owned).collect();
             plan.state.restored =
@@ -221,7 +221,7 @@ fn prepare_claim(
 ) -> Result<Option<Effect>, JobError> {
     let namespace = operation.namespace();
     let key = ObjectKey::new(namespace, &plan.claim);
-    let changed = || failed(format!("the claim {key} or its volume has changed"));
+    let changed = || failed(format!("the PVC {key} or its volume has changed"));
     let volume = facts.volume(&plan.volume);
     if volume.is_some_and(|volume| !may_touch(namespace, volume)) {
         return Err(changed());

@@ -33,7 +33,7 @@ impl VolumeCopyController {
         let retention = self.settings.backups.as_ref().ok_or_else(|| failed(TURNED_OFF))?.retention;
         if let Some(volume) = volumes.iter().find(|volume| self.has_pods_elsewhere(volume)) {
             let obstacle = BackupObstacle::SeveralNodes;
-            return Err(failed(format!("claim {}: {obstacle}; {}", volume.claim, obstacle.remedy(&volume.claim))));
+            return Err(failed(format!("PVC {}: {obstacle}; {}", volume.claim, obstacle.remedy(&volume.claim))));
         }
 
         // The last backup may show the very mistake for which the claim was deleted.

@@ -104,7 +104,7 @@ impl VolumeCopyController {
             return Ok(None);
         };
         if self.awaits_backup_of_predecessor(&volume) {
-            return Err(Error::Wait("an earlier claim of this name is getting its only backup"));
+            return Err(Error::Wait("an earlier PVC of this name is getting its only backup"));
         }
 
         let mut facts = ClusterFacts::default();

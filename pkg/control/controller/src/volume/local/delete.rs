@@ -54,7 +54,7 @@ impl LocalPathProvisioner {
             return Ok(None);
         }
         if self.is_claimed(&known).await? {
-            return Err(Error::Wait("the claim still exists"));
+            return Err(Error::Wait("the PVC still exists"));
         }
         if let Err(why) = self.remove_directory(&known, &live).await {
             let text = format!("failed to delete volume {name}: {why}");
@@ -104,7 +104,7 @@ impl LocalPathProvisioner {
         let asked = directories::ask(&self.context.client, Method::DELETE, &node, parent, directory, stamp.as_ref());
         if asked.await.map_err(|refusal| refusal.text)? == KEPT {
             let text = format!(
-                "Node {node} keeps {path}, because it has newer data, or that of another claim; see `coracle status`"
+                "Node {node} keeps {path}, because it has newer data, or that of another PVC; see `coracle status`"
             );
             self.context.recorder.event(&reference(live), EventType::Warning, "VolumeDataKept", &text);
         }

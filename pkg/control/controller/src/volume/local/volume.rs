@@ -32,7 +32,7 @@ pub enum LocalVolumeError {
     InvalidPath(String),
     #[error("unclosed action")]
     UnclosedAction,
-    #[error("the claim has no {0}")]
+    #[error("the PVC has no {0}")]
     MissingKey(String),
     #[error("{{{{ {0} }}}} is not supported")]
     UnknownField(String),
@@ -179,7 +179,7 @@ mod tests {
                 Err("pathPattern must start with {{ .PVC.Namespace }}/{{ .PVC.Name }}/: ns/database"),
             ),
             (Some("ns/data/../../x"), Err("folder path contains invalid references: ns/data/../../x")),
-            (Some("ns/data/{{ .PVC.Labels.no }}"), Err("the claim has no no")),
+            (Some("ns/data/{{ .PVC.Labels.no }}"), Err("the PVC has no no")),
             (Some("ns/data/{{ .PVC.UID }}"), Err("{{ .PVC.UID }} is not supported")),
             (Some("ns/data/{{ .PVName"), Err("unclosed action")),
         ] {
