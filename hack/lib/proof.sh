@@ -81,11 +81,13 @@ table_line() {
     echo "| $1 | $result | $tested${note:+, $note} | $version, $commit | ${time%T*} | $counts | ${seconds:+$(duration "$seconds")} |"
 }
 
+# Prints the causes for the rows whose latest attempt has not passed.
 failure_lines() {
-    [ ! -e "$results" ] || awk -F '\t' 'NR > 1 && $2 != "passed" {
+    local row
+    for row in "${suites[@]}"; do latest "$row" ''; done | awk -F '\t' '$2 != "passed" {
         gsub(/\|/, "`<br>`", $11)
         print "| " $1 " | " $3 ", " $2 " | " $5 ", " $6 " | " ($11 ? "`" $11 "`" : "") " |"
-    }' "$results"
+    }'
 }
 
 # notes_on ROW: prints the first lines of its latest log that name a failure, a skip or a worse figure.
@@ -118,9 +120,9 @@ $(for row in "${suites[@]}"; do ! is_in_gate "$row" || table_line "$row" "${subj
 $head
 $(for row in "${suites[@]}"; do table_line "$row" "$(! is_in_gate "$row" || echo source)"; done)
 
-## Attempts that did not pass
+## Rows that have not passed
 
-They stay here until the row has a result with another version. A failed test is [slow or wrong](contributing.md#failures).
+[The list of results](../../test/results/suites.tsv) also has the causes of earlier attempts. A failed test is [slow or wrong](contributing.md#failures).
 
 | Row | Attempt | Version and commit | Tests and causes |
 |---|---|---|---|

@@ -101,8 +101,8 @@ fn a_failure_outlives_later_attempts() {
            grep mended state || { echo "FAIL kills with seed 7 (1.0 s, 1/1): slow: late in $PWD/a"; false; }'"#,
     );
     checkout.expect("echo broken >state; hack/prove", false, &["the record of one is in build/failures/"]);
-    let later = "echo mended >state; hack/prove --retry; hack/prove --again; cat docs/reference/proof.md";
-    checkout.expect(later, true, &["| one | 1, failed |", "`kills with seed 7: slow: late in a`"]);
+    let later = "echo mended >state; hack/prove --retry; hack/prove --again; cat test/results/suites.tsv";
+    checkout.expect(later, true, &["one\tfailed\t1\t", "\tkills with seed 7: slow: late in a\t"]);
     let record = ["verdict: slow\nseed: 7\n", "repeat: hack/prove --retry one\n", "\nFAIL kills", "\nbroken\n"];
     checkout.expect("cat build/failures/*/{record.txt,output.log,*/a/coracle.log}", true, &record);
 }
