@@ -91,6 +91,7 @@ pub enum VolumeCommand {
     /// List the backups, also those of deleted PVCs
     Backups {
         /// Only this PVC
+        #[arg(value_name = "PVC")]
         claim: Option<String>,
         /// Output format
         #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
@@ -124,6 +125,7 @@ pub enum VolumeCommand {
     /// Take one of a volume's two versions, or the data that a restore has replaced, and set the other aside
     Choose {
         /// Name of the PVC
+        #[arg(value_name = "PVC")]
         claim: String,
         /// The node whose directory the pods get
         #[arg(long, value_name = "NODE")]
@@ -143,12 +145,14 @@ pub enum VolumeCommand {
     /// Roll back a move, a restore or a promotion that has not ended
     Cancel {
         /// Name of the PVC
+        #[arg(value_name = "PVC")]
         claim: String,
     },
     /// Accept a PVC as it is: with lost writes, without an earlier backup, or with an empty directory for missing data;
     /// deletes nothing
     Acknowledge {
         /// Name of the PVC
+        #[arg(value_name = "PVC")]
         claim: String,
     },
     /// Let the cluster open all backups in the bucket, also those that were made with another cluster's key

@@ -116,8 +116,10 @@ pub async fn standby(cluster: &VolumeCluster, options: &StandbyOptions) -> anyho
             annotations.remove(STANDBY);
             return Ok("it keeps no standby copy".to_owned());
         };
-        annotations.insert(STANDBY.to_owned(), settings.clone());
-        Ok(format!("it gets standby copies with the settings {settings}"))
+        let values: BTreeMap<String, String> = apimachinery::json::from_str(&settings).unwrap_or_default();
+        let listed: Vec<String> = values.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        annotations.insert(STANDBY.to_owned(), settings);
+        Ok(format!("it gets standby copies with {}", listed.join(", ")))
     };
 
     let mut tally = Tally::default();
