@@ -1,7 +1,7 @@
 //! Three servers fetch the certificates of Ingresses from a CA on the switch. No scenario may leave `acme-directory` at its
 //! default.
 
-mod pebble;
+pub mod pebble;
 mod renewal;
 
 use std::time::{Duration, Instant};

@@ -69,15 +69,22 @@ impl Pebble {
         let dns = dns.spawn().context("install Debian's package pebble")?;
         let mut pebble = Self { ca: ca.spawn()?, dns, log: file("ca.log"), identity: leaf, browser: None };
 
-        let line = format!("curl -fsS --noproxy * --cacert {} https://{GATEWAY}:15000/roots/0", file("ca").display());
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(pki::tls::certs_from_pem(eventually(|| shell(&line))?.as_bytes())?);
+        roots.add_parsable_certificates(pki::tls::certs_from_pem(Self::root()?.as_bytes())?);
         let builder =
             ClientConfig::builder_with_provider(pki::tls::provider()).with_safe_default_protocol_versions()?;
         let mut browser = builder.with_root_certificates(roots).with_no_client_auth();
         browser.resumption = rustls::client::Resumption::disabled();
         pebble.browser = Some(Arc::new(browser));
         Ok(pebble)
+    }
+
+    /// The root of the certificates that the running CA issues, in PEM.
+    pub fn root() -> anyhow::Result<String> {
+        let ca = work_dir().join("pebble-ca");
+        eventually(|| {
+            shell(&format!("curl -fsS --noproxy * --cacert {} https://{GATEWAY}:15000/roots/0", ca.display()))
+        })
     }
 
     pub fn directory() -> String {
