@@ -21,9 +21,12 @@ stop() {
     ! runs || kill "$pid"
     while runs; do sleep 0.1; done
 }
+has_its_node() {
+    grep -q disable-apiserver "/proc/$pid/cmdline" || coracle kubectl get node "$(hostname)"
+}
 is_ready() {
     case $unit in
-        coracle) coracle kubectl get --raw /readyz && coracle kubectl get node "$(hostname)" ;;
+        coracle) coracle kubectl get --raw /readyz && has_its_node ;;
         *) [ -S /run/coracle/containerd/containerd.sock ] ;;
     esac >/dev/null 2>&1
 }
@@ -33,6 +36,8 @@ start() {
     command=$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$unit.service")
     (
         set -a
+        # The hosts share this machine's kernel, and must not start its watchdog.
+        CORACLE_WATCHDOG_DEVICE=/run/no-watchdog
         [ ! -e "/etc/coracle/$unit.env" ] || . "/etc/coracle/$unit.env"
         eval "exec setsid $command" </dev/null >>LOG 2>&1
     ) &
@@ -45,6 +50,7 @@ start() {
 }
 case $verb in
     show) echo "$pid" ;;
+    is-system-running) [ ! -e /run/stopping ] || echo stopping ;;
     stop) stop ;;
     start) start ;;
     restart) stop; start ;;
@@ -72,4 +78,11 @@ pub fn mount_own_directories(machine: &Host) -> anyhow::Result<()> {
         machine.run(&format!("mount --bind {} {place}", directory.display()))?;
     }
     machine.run(&format!("mkdir -p {HOME}")).map(drop)
+}
+
+/// Ends a server in order, as `poweroff` does.
+pub fn shut_down(server: &mut Host) -> anyhow::Result<()> {
+    server.run("touch /run/stopping")?;
+    server.run("systemctl stop coracle")?;
+    server.switch_off()
 }
