@@ -4,18 +4,15 @@
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
-use serde_json::Value;
 
-use super::manual::{Manual, TUTORIAL, machine, mount_own_directories};
-use super::scenarios::{explained, wait_nodes};
+use super::manual::notes::{self, FIRST_NOTE, volume};
+use super::manual::{Manual, mount_own_directories};
+use super::scenarios::explained;
 use super::together::step;
-use super::{GATEWAY, Host, installing};
-use crate::host::work_dir;
+use super::{GATEWAY, Host};
 use crate::kubectl::eventually;
 
-/// The hosts reach no registry.
-const IMAGE: (&str, &str) = ("busybox:1.37", "coracle.invalid/busybox:test");
-const FIRST_NOTE: &str = "Buy milk";
+const TUTORIAL: &str = "docs/tutorial.md";
 const BOTH_NOTES: &str = "Buy milk\nFix the server";
 
 struct Reader {
@@ -24,8 +21,7 @@ struct Reader {
 }
 
 pub fn followed() -> anyhow::Result<()> {
-    installing::pack(&work_dir().join("dist"))?;
-    let hosts = vec![machine("server-1", 1)?, machine("server-2", 2)?, machine("server-3", 3)?];
+    let hosts = notes::machines(3)?;
     let reader = Reader { manual: Manual::read()?, bucket: bucket::Server::start(GATEWAY.parse()?)? };
     explained(hosts, |hosts| {
         step("start three servers", || reader.install(hosts))?;
@@ -40,12 +36,6 @@ pub fn followed() -> anyhow::Result<()> {
         step("uninstall", || hosts.iter().try_for_each(|host| reader.follow(host, "Clean up", 0, &[]).map(drop)))?;
         reader.manual.finish(&[TUTORIAL])
     })
-}
-
-/// The application's row in `coracle volume ls`.
-fn volume(server: &Host) -> anyhow::Result<Value> {
-    let rows: Vec<Value> = serde_json::from_str(&server.coracle("volume ls -n notes -o json")?)?;
-    rows.into_iter().next().context("no volume is listed")
 }
 
 impl Reader {
@@ -63,14 +53,8 @@ impl Reader {
     }
 
     fn install(&self, hosts: &mut [Host]) -> anyhow::Result<()> {
-        const STEP: &str = "1. Start three servers";
-        self.follow(&hosts[0], STEP, 0, &[])?;
-        let token = format!("={}", self.follow(&hosts[0], STEP, 1, &[])?);
-        for host in &hosts[1..] {
-            self.follow(host, STEP, 2, &[("ADDRESS", &hosts[0].address), ("=TOKEN", &token)])?;
-        }
-        wait_nodes(&hosts[0].kubectl()?, hosts, 3)?;
-        let status = self.follow(&hosts[0], STEP, 3, &[])?;
+        notes::install(&self.manual, hosts)?;
+        let status = self.follow(&hosts[0], "1. Start three servers", 3, &[])?;
         ensure!(status.contains("Any one server may be stopped."), "{status}");
         Ok(())
     }
@@ -80,8 +64,7 @@ impl Reader {
         const STEP: &str = "2. Run an application with data";
         let server = &hosts[0];
         self.follow(server, STEP, 0, &[])?;
-        self.follow(server, STEP, 1, &[IMAGE])?;
-        self.follow(server, STEP, 2, &[])?;
+        notes::deploy(&self.manual, server, "copied")?;
         let written = Timestamp::now();
         for host in hosts {
             self.until_served(host, (STEP, 3), FIRST_NOTE)?;
@@ -134,9 +117,7 @@ impl Reader {
 
     fn back_up(&self, hosts: &[Host]) -> anyhow::Result<()> {
         const STEP: &str = "5. Back up";
-        let url = self.bucket.url();
-        let words = [("BUCKET_URL", &*url), ("ACCESS_KEY", "test"), ("SECRET_KEY", "a-secret")];
-        self.follow(&hosts[0], STEP, 0, &words)?;
+        notes::set_up_backups(&self.manual, &hosts[0], (TUTORIAL, STEP, 0), &self.bucket)?;
         self.follow(&hosts[0], STEP, 1, &[])?;
         let drill = self.follow(&hosts[0], STEP, 2, &[])?;
         ensure!(drill.contains("A restore would work."), "{drill}");

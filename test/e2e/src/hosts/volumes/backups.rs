@@ -1,5 +1,4 @@
-//! Follows the manual's page about volumes: a backup into a bucket, three kinds of restore, and a move. restic judges the
-//! repository.
+//! A backup into a bucket, three kinds of restore, and a move. restic judges the repository.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -11,8 +10,7 @@ use rustix::fs::XattrFlags;
 
 use super::ledger::Ledger;
 use super::{WRITER, claims, directory, last_number, lean_hosts, refused, row, text, time, until_event};
-use crate::host::{binary, shell, work_dir};
-use crate::hosts::manual::{HOME, Manual, VOLUMES};
+use crate::host::{shell, work_dir};
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{start, step};
 use crate::hosts::{GATEWAY, Host, s3};
@@ -24,8 +22,7 @@ const ODD_FILES: &str = "mkdir empty; head -c 1500000 /dev/urandom >noise; ln no
 const LISTING: &str =
     "find odd -printf '%p %y %m %U:%G %n %T@ %l\\n' | sort; find odd -type f -exec sha256sum {} + | sort";
 
-struct Reader {
-    manual: Manual,
+struct Administrator {
     ledger: Ledger,
     bucket: bucket::Server,
     key: String,
@@ -41,20 +38,16 @@ pub fn restored() -> anyhow::Result<()> {
         "{}{recipient}log-archive: true\nlog-archive-interval: 1s\nvolume-backups: true\n",
         bucket.settings("one")
     );
-    let mut reader = Reader { manual: Manual::read()?, ledger: Ledger::start()?, bucket, key, listing: String::new() };
+    let mut admin = Administrator { ledger: Ledger::start()?, bucket, key, listing: String::new() };
     explained(hosts, |hosts| {
-        let server = &hosts[0];
-        server.write("etc/config.yaml", &config)?;
-        server.stand_in("coracle", &format!("#!/bin/sh\nexec {} \"$@\"\n", binary().display()))?;
-        server.run(&format!("install -D {} {HOME}/recovery.key", reader.key))?;
+        hosts[0].write("etc/config.yaml", &config)?;
 
-        step("an application runs", || reader.install(hosts))?;
-        step("a backup runs hooks, and restic reads it", || reader.back_up(hosts))?;
-        step("one claim returns", || reader.restore_claim(hosts))?;
-        step("a move loses no write", || reader.move_away(hosts))?;
-        step("the drill finds damage", || reader.drill(&hosts[0]))?;
-        step("a namespace returns without the cluster's key", || reader.restore_namespace(hosts))?;
-        reader.manual.finish(&[VOLUMES])
+        step("an application runs", || admin.install(hosts))?;
+        step("a backup runs hooks, and restic reads it", || admin.back_up(hosts))?;
+        step("one claim returns", || admin.restore_claim(hosts))?;
+        step("a move loses no write", || admin.move_away(hosts))?;
+        step("the drill finds damage", || admin.drill(&hosts[0]))?;
+        step("a namespace returns without the cluster's key", || admin.restore_namespace(hosts))
     })
 }
 
@@ -64,11 +57,7 @@ pub(super) fn in_directory(directory: &Path, script: &str) -> anyhow::Result<Str
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-impl Reader {
-    fn follow(&self, host: &Host, heading: &str, number: usize, words: &[(&str, &str)]) -> anyhow::Result<String> {
-        self.manual.follow(host, (VOLUMES, heading, number), words)
-    }
-
+impl Administrator {
     fn install(&mut self, hosts: &mut [Host]) -> anyhow::Result<()> {
         start(hosts, 1, "")?;
         let k = hosts[0].kubectl()?;
@@ -108,7 +97,8 @@ impl Reader {
         let data = directory(hosts, "data")?;
         fs::remove_file(data.join("after")).context("the second hook has not run after the failure")?;
         hook("pre", r#"["sh", "-c", "rm -f /data/after; touch /data/before"]"#)?;
-        eventually(|| self.follow(server, "Back up", 0, &[]))?;
+        eventually(|| server.coracle("backup now"))?;
+        server.coracle("backup ls")?;
         server.coracle("status")?;
         k.run("-n shop wait --for=condition=BackedUp pvc/data pvc/log")?;
         let [data_copy, log_copy] = [self.with_restic(server, "data")?, self.with_restic(server, "log")?];
@@ -152,7 +142,7 @@ impl Reader {
         let server = &hosts[0];
         refused(server, "volume restore -n shop data", &["has data", "--replace"])?;
         self.ledger.check_nothing_lost()?;
-        self.follow(server, "Restore a claim", 0, &[])?;
+        server.coracle("volume restore -n shop data --as data-old")?;
         self.check_files(&directory(hosts, "data-old")?, true)?;
         server.kubectl()?.run("-n shop delete pvc data-old").map(drop)
     }
@@ -162,7 +152,7 @@ impl Reader {
         let k = server.kubectl()?;
         let warning = k.command("delete node agent-1 --dry-run=server").output()?.stderr;
         ensure!(String::from_utf8_lossy(&warning).contains("shop/log"), "the deletion names no volume");
-        self.follow(server, "Move a volume", 0, &[("NODE", "server-1")])?;
+        server.coracle("volume move -n shop data --to server-1")?;
         self.ledger.until_alive()?;
         self.ledger.check_nothing_lost()?;
         ensure!(row(server, "log")?["node"] == "server-1", "the other claim of the pod has stayed");
@@ -172,7 +162,7 @@ impl Reader {
         let used = r#"kubelet_volume_stats_inodes_used{namespace="shop",persistentvolumeclaim="log"} 1"#;
         k.until("get --raw /api/v1/nodes/server-1/proxy/metrics", |all| all.lines().any(|line| line == used))?;
         fs::write(directory(hosts, "data")?.join("mistake"), "")?;
-        let said = self.follow(server, "Restore a claim", 1, &[])?;
+        let said = server.coracle("volume restore -n shop data --replace")?;
         self.ledger.until_alive()?;
         ensure!(!directory(hosts, "data")?.join("mistake").exists(), "the data was not replaced");
         let aside = said.split(' ').find(|word| {
