@@ -54,7 +54,7 @@ fn pack() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn pull(page: &Page<'_>, server: &Host) -> anyhow::Result<()> {
+fn pull(page: &Page, server: &Host) -> anyhow::Result<()> {
     let authority = pki::CertificateAuthority::generate("registry")?;
     let registry = Registry::start(5001, Some(&authority))?;
     let home = server.path(HOME);

@@ -80,7 +80,7 @@ fn prepare(host: &Host) -> anyhow::Result<()> {
     host.write("etc/config.yaml.d/eviction.yaml", &EVICTION.trim_start_matches('-').replacen('=', ": ", 1))
 }
 
-fn install(page: &Page<'_>, laptop: &Host, hosts: &mut [Host]) -> anyhow::Result<()> {
+fn install(page: &Page, laptop: &Host, hosts: &mut [Host]) -> anyhow::Result<()> {
     fs::write(laptop.path(HOME).join("ansible.cfg"), ANSIBLE_CONFIG.replace("WORK", &work_dir().to_string_lossy()))?;
     let mut page = page.with("SSH_USER", "admin");
     for (placeholder, host) in ["ADDRESS_1", "ADDRESS_2", "ADDRESS_3", "ADDRESS_4"].into_iter().zip(&*hosts) {
@@ -96,7 +96,7 @@ fn install(page: &Page<'_>, laptop: &Host, hosts: &mut [Host]) -> anyhow::Result
 }
 
 /// The new setting concerns only the servers.
-fn change(page: &Page<'_>, laptop: &Host, server: &Host) -> anyhow::Result<()> {
+fn change(page: &Page, laptop: &Host, server: &Host) -> anyhow::Result<()> {
     page.with("\nvip:", "\nsnapshot-retention: 17\nvip:").run(laptop, "3. Write the playbook", 0)?;
     let report = page.run(laptop, RUN, 0)?;
     ensure!(report.lines().any(|line| line.starts_with("agent-1") && line.contains("changed=0")), "{report}");
@@ -106,7 +106,7 @@ fn change(page: &Page<'_>, laptop: &Host, server: &Host) -> anyhow::Result<()> {
     eventually(|| server.coracle("status --strict")).map(drop)
 }
 
-fn boot_agent(page: &Page<'_>, laptop: &Host, server: &Host, archive: &str) -> anyhow::Result<Host> {
+fn boot_agent(page: &Page, laptop: &Host, server: &Host, archive: &str) -> anyhow::Result<Host> {
     let mut web = Command::new("python3");
     web.args(["-m", "http.server", "--bind", GATEWAY, "8000"]).current_dir(work_dir().join("dist"));
     let _web = Outside::start("downloads", &mut web)?;

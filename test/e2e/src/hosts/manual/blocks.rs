@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::rc::Rc;
 
 use anyhow::{Context as _, bail, ensure};
 use testkit::examples::{Example, examples, missing_line};
@@ -27,9 +28,11 @@ impl Block {
     }
 }
 
+/// Its clones share the list of the blocks that have run.
+#[derive(Clone)]
 pub struct Manual {
-    blocks: Vec<Block>,
-    followed: RefCell<BTreeSet<usize>>,
+    blocks: Rc<[Block]>,
+    followed: Rc<RefCell<BTreeSet<usize>>>,
 }
 
 impl Manual {
@@ -47,7 +50,7 @@ impl Manual {
             let commands = examples(&text).into_iter().filter(|example| example.language == "sh");
             blocks.extend(commands.map(|example| Block { page: page.clone(), example }));
         }
-        Ok(Self { blocks, followed: RefCell::default() })
+        Ok(Self { blocks: blocks.into(), followed: Rc::default() })
     }
 
     /// Runs the block with this index below a heading and returns its output.

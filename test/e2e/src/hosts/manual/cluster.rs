@@ -39,7 +39,7 @@ pub fn followed() -> anyhow::Result<()> {
     })
 }
 
-fn install_servers(page: &Page<'_>, hosts: &mut [Host]) -> anyhow::Result<()> {
+fn install_servers(page: &Page, hosts: &mut [Host]) -> anyhow::Result<()> {
     page.run(&hosts[0], "1. Install the first server", 0)?;
     let token = page.run(&hosts[0], "1. Install the first server", 1)?;
     page.run(&hosts[0], "2. Add a virtual IP", 0)?;
@@ -52,14 +52,14 @@ fn install_servers(page: &Page<'_>, hosts: &mut [Host]) -> anyhow::Result<()> {
     page.run(&hosts[1], "4. Point kubectl at the virtual IP", 0).map(drop)
 }
 
-fn add_agent(page: &Page<'_>, hosts: &mut [Host], index: usize) -> anyhow::Result<()> {
+fn add_agent(page: &Page, hosts: &mut [Host], index: usize) -> anyhow::Result<()> {
     let token = page.run(&hosts[0], "5. Add agents", 0)?;
     page.with_token(&token).run(&hosts[index], "5. Add agents", 1)?;
     wait_nodes(&hosts[0].kubectl()?, hosts, index + 1)
 }
 
 /// Installs the same release again. Other scenarios begin with an earlier one.
-fn upgrade(page: &Page<'_>, hosts: &[Host]) -> anyhow::Result<()> {
+fn upgrade(page: &Page, hosts: &[Host]) -> anyhow::Result<()> {
     const SERVERS: &str = "2. Upgrade the servers, one at a time";
     const CONTAINERS: &str = "-n notes get pods -o jsonpath={..containerID}";
     let k = hosts[0].kubectl()?;

@@ -52,7 +52,7 @@ pub fn followed() -> anyhow::Result<()> {
     })
 }
 
-fn first_server(page: &Page<'_>, server: &Host) -> anyhow::Result<()> {
+fn first_server(page: &Page, server: &Host) -> anyhow::Result<()> {
     page.run(server, "1. Verify the download", 0)?;
     page.run(server, "2. Install the server", 0)?;
     page.repeat(server, "3. Use kubectl", 0)?;
@@ -69,7 +69,7 @@ fn deploy(manual: &Manual, server: &Host) -> anyhow::Result<()> {
     server.kubectl()?.run("rollout status deployment/web --timeout=120s").map(drop)
 }
 
-fn add_worker(page: &Page<'_>, hosts: &mut [Host]) -> anyhow::Result<()> {
+fn add_worker(page: &Page, hosts: &mut [Host]) -> anyhow::Result<()> {
     const STEP: &str = "4. Add a worker";
     let token = page.run(&hosts[0], STEP, 0)?;
     page.with("ADDRESS", &hosts[0].address).with_token(&token).run_all(&hosts[2], STEP, 1..3)?;

@@ -3,25 +3,33 @@
 use std::ops::Range;
 
 use super::Manual;
+use super::notes::IMAGE;
 use crate::hosts::Host;
 use crate::hosts::application::VIP;
 use crate::kubectl::eventually;
 
 #[derive(Clone)]
-pub struct Page<'a> {
-    manual: &'a Manual,
-    path: &'a str,
-    words: Vec<(&'a str, String)>,
+pub struct Page {
+    manual: Manual,
+    path: &'static str,
+    words: Vec<(&'static str, String)>,
 }
 
-impl<'a> Page<'a> {
-    pub fn new(manual: &'a Manual, path: &'a str) -> Self {
-        Self { manual, path, words: vec![("VIRTUAL_IP", VIP.to_owned())] }
+impl Page {
+    pub fn new(manual: &Manual, path: &'static str) -> Self {
+        let words = vec![("VIRTUAL_IP", VIP.to_owned()), (IMAGE.0, IMAGE.1.to_owned())];
+        Self { manual: manual.clone(), path, words }
+    }
+
+    /// Reads a page, and fills in these placeholders.
+    pub fn read(path: &'static str, words: &[(&'static str, &str)]) -> anyhow::Result<Self> {
+        Ok(words.iter().fold(Self::new(&Manual::read()?, path), |page, (word, value)| page.with(word, value)))
     }
 
     /// Returns the page with one more placeholder filled in.
-    pub fn with(&self, placeholder: &'a str, value: &str) -> Self {
+    pub fn with(&self, placeholder: &'static str, value: &str) -> Self {
         let mut page = self.clone();
+        page.words.retain(|(word, _)| *word != placeholder);
         page.words.push((placeholder, value.to_owned()));
         page
     }
@@ -33,8 +41,13 @@ impl<'a> Page<'a> {
 
     /// Runs the block with this index below a heading, and returns its output.
     pub fn run(&self, host: &Host, heading: &str, block: usize) -> anyhow::Result<String> {
+        self.ends_with(0, host, heading, block)
+    }
+
+    /// The same for a block that must end with this exit code.
+    pub fn ends_with(&self, code: i32, host: &Host, heading: &str, block: usize) -> anyhow::Result<String> {
         let words = Vec::from_iter(self.words.iter().map(|(word, value)| (*word, value.as_str())));
-        self.manual.follow(host, (self.path, heading, block), &words)
+        self.manual.follow_to_exit_code(code, host, (self.path, heading, block), &words)
     }
 
     pub fn run_all(&self, host: &Host, heading: &str, mut blocks: Range<usize>) -> anyhow::Result<()> {
@@ -44,5 +57,19 @@ impl<'a> Page<'a> {
     /// Repeats a block that only reads, until it prints what the page shows.
     pub fn repeat(&self, host: &Host, heading: &str, block: usize) -> anyhow::Result<String> {
         eventually(|| self.run(host, heading, block))
+    }
+
+    /// The same, until it also prints this text.
+    pub fn until(&self, host: &Host, heading: &str, block: usize, text: &str) -> anyhow::Result<()> {
+        eventually(|| {
+            let output = self.run(host, heading, block)?;
+            anyhow::ensure!(output.contains(text), "{heading}: {output:?} lacks {text:?}");
+            Ok(())
+        })
+    }
+
+    /// Fails if a block of the page has not run.
+    pub fn finish(&self) -> anyhow::Result<()> {
+        self.manual.finish(&[self.path])
     }
 }

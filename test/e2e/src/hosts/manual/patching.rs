@@ -44,7 +44,7 @@ pub fn followed() -> anyhow::Result<()> {
 
 /// The wiki is the tutorial's application under another name.
 fn deploy(manual: &Manual, server: &Host) -> anyhow::Result<()> {
-    let tutorial = Page::new(manual, "docs/tutorial.md").with(notes::IMAGE.0, notes::IMAGE.1);
+    let tutorial = Page::new(manual, "docs/tutorial.md");
     let wiki = tutorial.with("notes", "wiki").with("copied", "local-path");
     wiki.run_all(server, "2. Run an application with data", 1..3)?;
     server.kubectl()?.run("-n wiki delete ingress wiki")?;

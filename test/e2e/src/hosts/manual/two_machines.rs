@@ -38,7 +38,7 @@ pub fn followed() -> anyhow::Result<()> {
     })
 }
 
-fn take_vote_away(page: &Page<'_>, hosts: &[Host]) -> anyhow::Result<()> {
+fn take_vote_away(page: &Page, hosts: &[Host]) -> anyhow::Result<()> {
     const STEP: &str = "If both servers vote";
     // This block gives it the vote.
     page.run(&hosts[1], TIE_BREAKER, 1)?;
@@ -50,7 +50,7 @@ fn take_vote_away(page: &Page<'_>, hosts: &[Host]) -> anyhow::Result<()> {
     page.repeat(&hosts[1], JOIN, 2).map(drop)
 }
 
-fn take_over(page: &Page<'_>, second: &Host) -> anyhow::Result<()> {
+fn take_over(page: &Page, second: &Host) -> anyhow::Result<()> {
     const STEP: &str = "4. Take over when the first machine fails";
     page.run(second, STEP, 0)?;
     notes::until_served(second)?;
@@ -58,7 +58,7 @@ fn take_over(page: &Page<'_>, second: &Host) -> anyhow::Result<()> {
     page.run(second, STEP, 2).map(drop)
 }
 
-fn bring_back(page: &Page<'_>, first: &mut Host) -> anyhow::Result<()> {
+fn bring_back(page: &Page, first: &mut Host) -> anyhow::Result<()> {
     const STEP: &str = "5. Bring the repaired machine back";
     first.boot()?;
     mount_own_directories(first)?;

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{Guide, HOME, log_in};
+use super::{HOME, Page, log_in};
 use crate::host::shell;
 use crate::hosts::s3::Outside;
 use crate::hosts::sshd::new_key;
@@ -27,22 +27,22 @@ pub fn followed() -> anyhow::Result<()> {
     let _sshd = serve_repository(&git, &laptop)?;
     log_in(&laptop, &format!("KUBECONFIG={HOME}/admin.yaml PATH={}/bin:$PATH", flux.display()))?;
     fs::write(laptop.path(HOME).join(".gitconfig"), GIT_CONFIG)?;
-    let guide = Guide::read("docs/flux.md", &[("GIT_URL", &format!("ssh://git@{}{REPOSITORY}", git.address))])?;
+    let guide = Page::read("docs/flux.md", &[("GIT_URL", &format!("ssh://git@{}{REPOSITORY}", git.address))])?;
 
     explained(vec![Host::start("server-1", 1)?], |hosts| {
         hosts[0].run(&format!("cp -r {}/images /var/lib/coracle/agent", flux.display()))?;
         start(hosts, 1, "")?;
         connect(&guide, &hosts[0], &laptop)?;
-        fs::write(git.path(DEPLOY_KEYS), guide.ends_with(0, &laptop, "2. Give Flux a key for the repository", 0)?)?;
-        guide.follow(&laptop, "3. Install Flux", 0..1)?;
+        fs::write(git.path(DEPLOY_KEYS), guide.run(&laptop, "2. Give Flux a key for the repository", 0)?)?;
+        guide.run_all(&laptop, "3. Install Flux", 0..1)?;
 
-        guide.follow(&laptop, "4. Deploy an application", 0..2)?;
+        guide.run_all(&laptop, "4. Deploy an application", 0..2)?;
         guide.until(&laptop, "4. Deploy an application", 2, "Hello")?;
-        guide.follow(&laptop, "5. See Flux undo a mistake", 0..1)?;
-        guide.follow(&laptop, "6. Remove the application", 0..2)?;
+        guide.run_all(&laptop, "5. See Flux undo a mistake", 0..1)?;
+        guide.run_all(&laptop, "6. Remove the application", 0..2)?;
         hosts[0].kubectl()?.lacks("deployment web")?;
 
-        guide.follow(&laptop, "3. Install Flux", 0..1)?;
+        guide.run_all(&laptop, "3. Install Flux", 0..1)?;
         guide.until(&laptop, "If a commit does not arrive", 0, "Applied revision")?;
         guide.finish()
     })
@@ -64,10 +64,10 @@ fn serve_repository(git: &Host, laptop: &Host) -> anyhow::Result<Outside> {
     Ok(sshd)
 }
 
-fn connect(guide: &Guide, server: &Host, laptop: &Host) -> anyhow::Result<()> {
+fn connect(guide: &Page, server: &Host, laptop: &Host) -> anyhow::Result<()> {
     const STEP: &str = "1. Connect your computer to the cluster";
     log_in(server, "")?;
-    guide.follow(server, STEP, 0..1)?;
+    guide.run_all(server, STEP, 0..1)?;
     fs::copy(server.path(HOME).join("admin.yaml"), laptop.path(HOME).join("admin.yaml"))?;
-    guide.follow(laptop, STEP, 1..2)
+    guide.run_all(laptop, STEP, 1..2)
 }

@@ -3,7 +3,7 @@
 
 use anyhow::ensure;
 
-use super::{Guide, HOME, IMAGE, log_in};
+use super::{HOME, Page, log_in};
 use crate::host::work_dir;
 use crate::hosts::manual::machine;
 use crate::hosts::wireguard::tools::{shows_clear_text, start_device, start_pod};
@@ -24,16 +24,16 @@ pub fn followed() -> anyhow::Result<()> {
         let machines = [("NODES", &*nodes), ("ADMINS", GATEWAY), ("ADDRESS", &server.address)];
         let names =
             [("NAMESPACE", "default"), ("SERVICE", "web"), ("PORT", "8080"), ("OLD_KUBECONFIG", OLD_KUBECONFIG)];
-        let guide = Guide::read("docs/hardening.md", &[&machines[..], &names].concat())?;
+        let guide = Page::read("docs/hardening.md", &[&machines[..], &names].concat())?;
 
         close_ports(&guide, hosts, &visitor)?;
         encrypt_traffic(&guide, hosts, &pod)?;
         restrict_pods(&guide, hosts)?;
-        guide.follow(server, "6. Keep an audit log", 0..2)?;
-        guide.follow(server, "7. Check that Secrets are encrypted", 0..1)?;
+        guide.run_all(server, "6. Keep an audit log", 0..2)?;
+        guide.run_all(server, "7. Check that Secrets are encrypted", 0..1)?;
         replace_credentials(&guide, server)?;
 
-        eventually(|| guide.follow(server, "9. Check the cluster", 0..1))?;
+        eventually(|| guide.run_all(server, "9. Check the cluster", 0..1))?;
         let answer = eventually(|| visitor.run(&format!("curl -fsS -m 3 http://{}/hostname", server.address)))?;
         ensure!(answer.contains(&agent.name), "the application answers {answer:?}");
         guide.finish()
@@ -61,53 +61,52 @@ fn cluster_with_application(hosts: &mut [Host]) -> anyhow::Result<String> {
     Ok(addresses.remove(0))
 }
 
-fn close_ports(guide: &Guide, hosts: &[Host], visitor: &Host) -> anyhow::Result<()> {
+fn close_ports(guide: &Page, hosts: &[Host], visitor: &Host) -> anyhow::Result<()> {
     const STEP: &str = "1. Close the cluster's ports";
     const CURL_TIMED_OUT: i32 = 28;
     visitor.run(&format!("curl -kfsS https://{}:6443/version", hosts[0].address))?;
-    hosts.iter().try_for_each(|host| guide.follow(host, STEP, 0..1))?;
+    hosts.iter().try_for_each(|host| guide.run_all(host, STEP, 0..1))?;
     guide.ends_with(CURL_TIMED_OUT, visitor, STEP, 1).map(drop)
 }
 
-fn encrypt_traffic(guide: &Guide, hosts: &[Host], pod: &str) -> anyhow::Result<()> {
+fn encrypt_traffic(guide: &Page, hosts: &[Host], pod: &str) -> anyhow::Result<()> {
     const STEP: &str = "2. Encrypt the traffic between pods";
     ensure!(shows_clear_text(&hosts[0], pod)?, "the capture misses the request");
 
-    guide.follow(&hosts[0], STEP, 0..1)?;
+    guide.run_all(&hosts[0], STEP, 0..1)?;
     hosts.iter().try_for_each(|host| guide.until(host, STEP, 1, "coracle-wg"))?;
     ensure!(!shows_clear_text(&hosts[0], pod)?, "the request is still readable");
     Ok(())
 }
 
-fn restrict_pods(guide: &Guide, hosts: &[Host]) -> anyhow::Result<()> {
+fn restrict_pods(guide: &Page, hosts: &[Host]) -> anyhow::Result<()> {
     const PRIVILEGED: &str = "3. Forbid privileged pods";
     const SECCOMP: &str = "4. Turn on seccomp";
     const POLICY: &str = "5. Isolate namespaces with a network policy";
     let (server, agent) = (&hosts[0], &hosts[1]);
 
-    guide.follow(server, PRIVILEGED, 0..1)?;
+    guide.run_all(server, PRIVILEGED, 0..1)?;
     guide.ends_with(1, server, PRIVILEGED, 1)?;
-    guide.follow(server, PRIVILEGED, 2..3)?;
+    guide.run_all(server, PRIVILEGED, 2..3)?;
     server.kubectl()?.until_ok("run test --image=none --privileged --dry-run=server")?;
 
     guide.until(server, SECCOMP, 1, "Seccomp:\t0")?;
-    guide.follow(server, SECCOMP, 0..1)?;
-    guide.manual.follow(agent, (guide.page, SECCOMP, 0), &[("restart coracle", "restart coracle-agent")])?;
+    guide.run_all(server, SECCOMP, 0..1)?;
+    guide.with("restart coracle", "restart coracle-agent").run(agent, SECCOMP, 0)?;
     guide.until(server, SECCOMP, 1, "Seccomp:\t2")?;
 
-    let before = [IMAGE, ("SERVICE.NAMESPACE PORT", "web.default 8080"), ("\nblocked\n", "\nopen\n")];
-    eventually(|| guide.manual.follow(server, (guide.page, POLICY, 1), &before))?;
-    guide.follow(server, POLICY, 0..1)?;
+    guide.with("\nblocked\n", "\nopen\n").repeat(server, POLICY, 1)?;
+    guide.run_all(server, POLICY, 0..1)?;
     guide.until(server, POLICY, 1, "blocked")
 }
 
-fn replace_credentials(guide: &Guide, server: &Host) -> anyhow::Result<()> {
+fn replace_credentials(guide: &Page, server: &Host) -> anyhow::Result<()> {
     const STEP: &str = "8. Replace credentials that you have shared";
     let token = server.token()?;
     server.coracle(&format!("kubeconfig --output {OLD_KUBECONFIG}"))?;
     server.run(&format!("kubectl --kubeconfig {OLD_KUBECONFIG} get nodes"))?;
 
-    guide.follow(server, STEP, 0..3)?;
+    guide.run_all(server, STEP, 0..3)?;
     ensure!(server.token()? != token, "the server token is the same");
     guide.ends_with(1, server, STEP, 3).map(drop)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::{Guide, log_in};
+use super::{Page, log_in};
 use crate::hosts::acme::pebble::Pebble;
 use crate::hosts::{Host, explained, start};
 use crate::kubectl::eventually;
@@ -13,7 +13,7 @@ const DOMAIN: &str = "web.example.com";
 
 pub fn followed() -> anyhow::Result<()> {
     let words = [("DOMAIN", DOMAIN), ("EMAIL", "you@example.com"), ("OTHER_NAME", "intranet.example.com")];
-    let guide = Guide::read("docs/https.md", &words)?;
+    let guide = Page::read("docs/https.md", &words)?;
 
     explained(vec![Host::start("server-1", 1)?], |hosts| {
         let pebble = Pebble::start(hosts, Duration::from_hours(90 * 24))?;
@@ -22,11 +22,11 @@ pub fn followed() -> anyhow::Result<()> {
         log_in(server, "")?;
         let visitor = visitor_of(server)?;
 
-        guide.follow(server, "1. Run the application", 0..1)?;
-        guide.follow(server, "2. Publish it", 0..1)?;
+        guide.run_all(server, "1. Run the application", 0..1)?;
+        guide.run_all(server, "2. Publish it", 0..1)?;
         guide.until(&visitor, "2. Publish it", 1, "Hello")?;
         order(&guide, server, &visitor, &pebble)?;
-        guide.follow(server, "4. Redirect HTTP to HTTPS", 0..1)?;
+        guide.run_all(server, "4. Redirect HTTP to HTTPS", 0..1)?;
         guide.until(&visitor, "4. Redirect HTTP to HTTPS", 1, &format!("https://{DOMAIN}/"))?;
         own_certificate(&guide, server)?;
         guide.finish()
@@ -44,9 +44,9 @@ fn visitor_of(server: &Host) -> anyhow::Result<Host> {
 }
 
 /// At first, the CA finds the name at a closed port.
-fn order(guide: &Guide, server: &Host, visitor: &Host, pebble: &Pebble) -> anyhow::Result<()> {
+fn order(guide: &Page, server: &Host, visitor: &Host, pebble: &Pebble) -> anyhow::Result<()> {
     const STEP: &str = "3. Get a certificate from Let's Encrypt";
-    guide.follow(server, STEP, 0..2)?;
+    guide.run_all(server, STEP, 0..2)?;
     guide.until(server, "If no certificate arrives", 0, "has no certificate")?;
     ensure!(pebble.visit(DOMAIN, &server.address).is_err(), "the certificate is trusted too early");
 
@@ -56,12 +56,12 @@ fn order(guide: &Guide, server: &Host, visitor: &Host, pebble: &Pebble) -> anyho
     guide.until(visitor, STEP, 3, "Hello")
 }
 
-fn own_certificate(guide: &Guide, server: &Host) -> anyhow::Result<()> {
+fn own_certificate(guide: &Page, server: &Host) -> anyhow::Result<()> {
     const STEP: &str = "Use your own certificate";
-    guide.follow(server, STEP, 0..3)?;
+    guide.run_all(server, STEP, 0..3)?;
     guide.until(server, STEP, 3, "Hello")?;
 
     // A renewal.
-    guide.follow(server, STEP, 0..2)?;
+    guide.run_all(server, STEP, 0..2)?;
     guide.until(server, STEP, 3, "Hello")
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::ensure;
 
-use super::{Guide, HOME, log_in};
+use super::{HOME, Page, log_in};
 use crate::hosts::{Host, explained, start};
 use crate::kubectl::{Kubectl, eventually};
 
@@ -16,18 +16,18 @@ pub fn followed() -> anyhow::Result<()> {
         start(&mut hosts[..1], 1, "")?;
         hosts.iter().try_for_each(|host| log_in(host, ""))?;
         let (server, laptop) = (&hosts[0], &hosts[1]);
-        let mut guide = Guide::read(PAGE, &[("ADDRESS", &server.address)])?;
+        let guide = Page::read(PAGE, &[("ADDRESS", &server.address)])?;
 
-        guide.follow(server, "1. Prepare the namespace", 0..1)?;
-        guide.follow(server, "2. Create the user", 0..2)?;
+        guide.run_all(server, "1. Prepare the namespace", 0..1)?;
+        guide.run_all(server, "2. Create the user", 0..2)?;
         let alice = hand_over(&guide, server, laptop)?;
-        guide.follow(laptop, "4. Try it", 0..1)?;
+        guide.run_all(laptop, "4. Try it", 0..1)?;
         guide.ends_with(1, laptop, "4. Try it", 1)?;
         is_refused(&alice, "run root --image=none --privileged", "violates PodSecurity")?;
         is_refused(&alice, "-n users create token alice", "forbidden")?;
 
-        by_another_address(&mut guide, server, laptop)?;
-        guide.follow(server, TAKE_BACK, 0..1)?;
+        by_another_address(&guide, server, laptop)?;
+        guide.run_all(server, TAKE_BACK, 0..1)?;
         eventually(|| guide.ends_with(1, laptop, TAKE_BACK, 1))?;
         server.kubectl()?.run("-n users create serviceaccount alice")?;
         is_refused(&alice, "get pods", "You must be logged in")?;
@@ -35,8 +35,8 @@ pub fn followed() -> anyhow::Result<()> {
     })
 }
 
-fn hand_over(guide: &Guide, server: &Host, laptop: &Host) -> anyhow::Result<Kubectl> {
-    guide.follow(server, "3. Write the kubeconfig", 0..1)?;
+fn hand_over(guide: &Page, server: &Host, laptop: &Host) -> anyhow::Result<Kubectl> {
+    guide.run_all(server, "3. Write the kubeconfig", 0..1)?;
     let file = format!("{HOME}/alice.yaml");
     fs::copy(server.path(&file), laptop.path(&file))?;
     Ok(Kubectl::new(&laptop.path(&file)))
@@ -49,13 +49,13 @@ fn is_refused(k: &Kubectl, line: &str, cause: &str) -> anyhow::Result<()> {
 }
 
 /// The server answers at an address that none of its interfaces has, as behind a router.
-fn by_another_address(guide: &mut Guide, server: &Host, laptop: &Host) -> anyhow::Result<()> {
+fn by_another_address(guide: &Page, server: &Host, laptop: &Host) -> anyhow::Result<()> {
     const PUBLIC: &str = "172.30.8.200";
     server.run(&format!("ip route add local {PUBLIC} dev eth0"))?;
-    guide.words.insert(0, ("ADDRESS", PUBLIC.to_owned()));
+    let guide = &guide.with("ADDRESS", PUBLIC);
     let alice = hand_over(guide, server, laptop)?;
     is_refused(&alice, "get pods", "x509: certificate is valid for")?;
 
-    guide.follow(server, "If kubectl rejects the server's certificate", 0..1)?;
+    guide.run_all(server, "If kubectl rejects the server's certificate", 0..1)?;
     eventually(|| alice.run("get deployment web")).map(drop)
 }
