@@ -1,9 +1,15 @@
-//! Checks the manual: links resolve, also in a release, and pages describe only the present.
+//! Checks the manual: links resolve, also in a release, pages describe only the present, and guides teach by example.
 
 use std::path::{Path, PathBuf};
 
+use testkit::examples::examples;
+
 /// Figures and results name the commit of their measurement.
 const FIGURES: [&str; 2] = ["benchmarks.md", "proof.md"];
+/// Terms of our own that only the reference explains, and words for which users know a better one.
+const NOT_IN_GUIDES: &str = "acknowledge, address list, claim, disarm, epoch, guard, line of backups, lineage, locked out, \
+    log archive, lossy, peer check, promote, promotion, protected path, rehearsal, segment, set aside, silent, stamp, \
+    suspected, the gateway, virtual address, volumeoperation";
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -11,10 +17,24 @@ fn root() -> PathBuf {
 
 /// Returns the path and text of every page.
 fn pages() -> Vec<(PathBuf, String)> {
-    let directory =
-        std::fs::read_dir(root().join("docs")).expect("docs can be listed").flatten().map(|entry| entry.path());
-    let all = directory.chain([root().join("README.md"), root().join("pkg/README.md")]);
+    let list = |name| std::fs::read_dir(root().join(name)).expect("docs can be listed").flatten();
+    let files = list("docs").chain(list("docs/reference")).map(|entry| entry.path()).filter(|path| path.is_file());
+    let all = files.chain([root().join("README.md"), root().join("pkg/README.md")]);
     all.map(|path| (path.clone(), std::fs::read_to_string(&path).expect("a page can be read"))).collect()
+}
+
+/// The README and the pages outside the reference, by their paths from the root. The glossary is for look-up.
+fn guides() -> Vec<(String, String)> {
+    let name_of = |path: &Path| path.strip_prefix(root()).expect("a page is in the tree").display().to_string();
+    let markdown = pages().into_iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "md"));
+    let is_guide = |name: &str| !["docs/reference/", "docs/glossary", "pkg/"].iter().any(|it| name.starts_with(it));
+    markdown.map(|(path, text)| (name_of(&path), text)).filter(|(name, _)| is_guide(name)).collect()
+}
+
+/// Returns a page without its fenced blocks and the targets of its links.
+fn prose(text: &str) -> String {
+    let outside: String = text.split("\n```").step_by(2).collect();
+    link_targets(&outside).fold(outside.clone(), |rest, target| rest.replace(&format!("]({target})"), ""))
 }
 
 /// Returns the anchors of a page's headings in GitHub's notation.
@@ -70,9 +90,59 @@ fn links_to_headings_resolve() {
 }
 
 #[test]
+fn each_guide_has_an_example_for_every_100_words() {
+    let mut sparse = Vec::new();
+    for (name, text) in guides() {
+        let words = prose(&text).split_whitespace().filter(|word| word.contains(char::is_alphanumeric)).count();
+        let count = examples(&text).iter().filter(|example| example.language != "text").count();
+        println!("{name}: {words} words, {count} examples");
+        if words > 100 * count {
+            sparse.push(name);
+        }
+    }
+    assert!(sparse.is_empty(), "add examples, or move rules to the reference: {sparse:#?}");
+}
+
+#[test]
+fn guides_need_at_most_twelve_terms() {
+    let glossary = std::fs::read_to_string(root().join("docs/glossary.md")).expect("the glossary can be read");
+    let terms = glossary.lines().filter(|line| line.starts_with("| ")).skip(1).count();
+    assert!((1..=12).contains(&terms), "the glossary has {terms} terms");
+
+    let mut found = Vec::new();
+    for (name, text) in guides() {
+        let without_code: String = prose(&text).replace("Gateway API", "").split('`').step_by(2).collect();
+        let words = without_code.to_lowercase().replace(|c: char| !c.is_alphanumeric(), " ");
+        let is_used =
+            |term: &&str| ["", "s", "d", "es", "ed"].iter().any(|end| words.contains(&format!(" {term}{end} ")));
+        found.extend(NOT_IN_GUIDES.split(", ").filter(is_used).map(|term| format!("{name}: {term}")));
+    }
+    assert!(found.is_empty(), "use a standard word, or one of the glossary: {found:#?}");
+}
+
+/// A scenario fails if it leaves out a block of its pages, but it cannot know of a new page.
+#[test]
+fn a_scenario_names_each_page_with_commands() {
+    let mut untested = Vec::new();
+    for (path, text) in pages() {
+        if examples(&text).iter().any(|example| example.language == "sh") {
+            let name = path.strip_prefix(root()).expect("a page is in the tree");
+            let mut grep = std::process::Command::new("grep");
+            grep.args(["-rqF", &format!("\"{}\"", name.display())]).arg(root().join("test/e2e/src/hosts"));
+            if name.starts_with("docs/reference") || !grep.status().expect("grep starts").success() {
+                untested.push(name.to_owned());
+            }
+        }
+    }
+    assert!(untested.is_empty(), "no scenario runs the sh blocks of {untested:#?}");
+}
+
+#[test]
 fn pages_have_no_dates_and_no_commits() {
     let mut found = Vec::new();
     for (path, text) in pages().iter().filter(|(path, _)| !FIGURES.iter().any(|page| path.ends_with(page))) {
+        // The output of commands has times and hashes.
+        let text = prose(text);
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
         found.extend(
             words.filter(|word| is_date(word) || is_commit(word)).map(|word| format!("{}: {word}", path.display())),
