@@ -18,7 +18,7 @@ pub fn review_older(data_dir: &Path, replaced: &str, may_ask: bool) -> anyhow::R
         }
 
         eprintln!(
-            "Only {} has the data from before the last reset, restore or join. The present data takes its place.",
+            "Only {} has the data from before the last reset, restore or join. Going on deletes it.",
             older.display()
         );
         if !may_ask || !is_at_terminal() {

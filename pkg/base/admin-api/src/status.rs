@@ -163,7 +163,10 @@ impl ClusterStatus {
         let of_store = |warning: &String| server_problem("StoreFailing", "", warning.clone(), STORE_REMEDY);
         let mut problems: Vec<_> = group.warnings.iter().map(of_store).collect();
         if !has_leader {
-            let message = format!("there is no leader: nothing can be written until {quorum} servers work together");
+            let message = match quorum {
+                1 => "there is no leader: nothing can be written until the voting server is back".to_owned(),
+                _ => format!("there is no leader: nothing can be written until {quorum} servers work together"),
+            };
             let remedy =
                 "Start the other servers. If they are off for good, run `coracle server --cluster-reset` here.";
             problems.push(server_problem("NoLeader", "", message, remedy));
@@ -230,7 +233,9 @@ impl fmt::Display for ClusterStatus {
         let spare: Vec<_> = self.servers.iter().filter(|server| server.may_stop).map(|server| &*server.name).collect();
         match (self.may_stop_one, spare.is_empty()) {
             (true, _) => writeln!(f, "Any one server may be stopped.")?,
-            (false, false) => writeln!(f, "Only {} may be stopped: writes need all others.", spare.join(", "))?,
+            (false, false) => {
+                writeln!(f, "Only {} may be stopped: the API needs every other server.", spare.join(", "))?
+            }
             (false, true) => writeln!(f, "No server can be spared: writes need a quorum.")?,
         }
         let voters = self.servers.iter().filter(|server| server.votes()).count();
