@@ -40,7 +40,7 @@ pub fn followed() -> anyhow::Result<()> {
         guide.until(&laptop, "4. Deploy an application", 2, "Hello")?;
         guide.run_all(&laptop, "5. See Flux undo a mistake", 0..1)?;
         guide.run_all(&laptop, "6. Remove the application", 0..2)?;
-        hosts[0].kubectl()?.lacks("deployment web")?;
+        hosts[0].kubectl()?.lacks("deployment hello")?;
 
         guide.run_all(&laptop, "3. Install Flux", 0..1)?;
         guide.until(&laptop, "If a commit does not arrive", 0, "Applied revision")?;
