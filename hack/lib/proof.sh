@@ -104,7 +104,7 @@ write_table() {
 # Results of the long suites
 
 \`hack/prove\` writes this page. It has the latest result of each [row](contributing.md#rows), so the results come from different commits.
-A row tests the release's \`files\`, the \`binary\` from its archive, or a build of the \`source\`. A row that has never run is not listed.
+A row tests the release's \`files\`, the \`binary\` from its archive, or a build of the \`source\`. A row without a recorded result is not listed.
 
 ## The gate of a release
 
