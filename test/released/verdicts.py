@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 # The number of fields after the scenario, for each kind of line in the table.
-FIELDS = {"breaking": 2, "broken": 2, "needs": 1, "out": 1}
+FIELDS = {"breaking": 2, "broken": 2, "outdated": 2, "needs": 1, "out": 1}
 RESULT = re.compile(r"(PASS|FAIL|SKIP) (\w+) \(([\d.]+ s), \d+/\d+\)(?:: (.*))?")
 TOTALS = re.compile(r"\d+ passed, \d+ failed, \d+ skipped")
 
@@ -94,6 +94,8 @@ def verdict(result: Result, entry: Entry, breaks: str) -> tuple[str, str]:
         return "FAIL", f"{result.cause}; only {entry.text!r} is excused"
     if entry.kind == "broken":
         return "KNOWN", f"it fails with the release's own binary too: {entry.excuse}"
+    if entry.kind == "outdated":
+        return "KNOWN", f"it refuses an addition: {entry.excuse}"
     if entry.excuse not in breaks:
         return "FAIL", f"{result.cause}; the changelog lacks {entry.excuse!r} under Breaking"
     return "KNOWN", f"under Breaking: {entry.excuse}"

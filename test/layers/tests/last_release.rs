@@ -41,6 +41,8 @@ fn only_a_fitting_excuse_lets_a_scenario_of_the_last_release_fail() {
         ("breaking\tdisks\t\ta new break", FAILS, false, "line 1 of table is malformed"),
         ("broken\tdisks\tis empty\ta typo", FAILS, true, "KNOWN disks"),
         ("broken\tdisks\tis full\ta typo", FAILS, false, "only 'is full' is excused"),
+        ("outdated\tdisks\tis empty\ta new flag", FAILS, true, "it refuses an addition"),
+        ("outdated\tdisks\tis full\ta new flag", FAILS, false, "only 'is full' is excused"),
         ("needs\tdisks\tMISSING_INPUT", FAILS, true, "SKIP disks"),
         ("needs\tdisks\tGIVEN_INPUT", FAILS, false, "FAIL disks"),
         ("needs\tpods\tMISSING_INPUT", SKIPS, false, "0 passed, 0 failed, 2 skipped"),
