@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs Coracle as a service of systemd or OpenRC, and starts it. Run a newer one to upgrade; pods keep running.
-# Beside the program coracle, it installs that unpacked archive. Elsewhere, it downloads one and verifies its checksum.
+# Beside the binary coracle, it installs that unpacked archive. Elsewhere, it downloads one and verifies its checksum.
 # Missing programs, such as containerd, come from the full archive, or else from the machine's package manager.
 #
 # Usage: ./install.sh [server|agent] [FLAG…]
