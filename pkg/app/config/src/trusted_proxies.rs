@@ -10,7 +10,7 @@ use crate::scope::CLUSTER_GATEWAY;
 #[command(next_help_heading = "Ingresses and Gateways")]
 pub struct TrustedProxyOptions {
     /// Addresses or CIDRs of HTTP proxies and tunnels. Their X-Forwarded-For, -Proto, -Host and
-    /// -Port count for address lists, redirects and backends
+    /// -Port count for allowlists, redirects and backends
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
     #[arg(add = CLUSTER_GATEWAY)]
     pub trusted_proxies: Vec<IpNet>,

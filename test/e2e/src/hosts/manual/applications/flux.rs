@@ -1,6 +1,6 @@
 //! Follows the guide to Flux, with a Git server on a host of its own.
 //!
-//! Flux is in no package of Debian, PyPI or conda-forge. `CORACLE_FLUX` names a directory with the command as `bin/flux`, and
+//! No package has the controllers of Flux. `CORACLE_FLUX` names a directory with the command as `bin/flux`, and
 //! with archives of the images of its source and kustomize controllers in `images/`.
 
 use std::fs;
