@@ -3,6 +3,7 @@
 use std::io::IsTerminal as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use admin_api::store::format_size;
 use anyhow::{Context as _, ensure};
@@ -15,20 +16,34 @@ use kubelet_images::containerd::ContainerdOptions;
 use kubelet_images::import::command::NodeImageStore;
 use serde_json::{Value, json};
 
+use crate::local_service::until;
+
+/// The service counts as started a moment before its containerd answers.
+const START_LIMIT: Duration = Duration::from_secs(15);
+
 pub fn run(arguments: ImageArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let private = || format!("unix://{}/containerd/containerd.sock", arguments.run_dir.display());
         let endpoint = arguments.container_runtime_endpoint.clone().unwrap_or_else(private);
         let remote = RemoteRuntime::new(&endpoint)?;
         let no_answer = || format!("containerd does not answer at {endpoint}; does a node run here, and are you root?");
-        remote.version().await.ok().with_context(no_answer)?;
         let root_dir = arguments.data_dir.join("agent/kubelet");
-        let store = || {
-            ensure!(root_dir.is_dir(), "{} does not exist; give the --data-dir of the node", root_dir.display());
-            Ok(NodeImageStore { runtime: remote.clone(), root_dir: root_dir.clone(), adds_short_names: false })
+        let only_lists = matches!(arguments.command, ImageCommand::Ls { .. });
+        let has_started = async || {
+            remote.version().await.ok().with_context(no_answer)?;
+            ensure!(
+                only_lists || root_dir.is_dir(),
+                "{} does not exist; give the --data-dir of the node",
+                root_dir.display()
+            );
+            Ok(())
         };
+        let limit = if std::fs::read_dir(&arguments.run_dir).is_ok() { START_LIMIT } else { Duration::ZERO };
+        until(limit, has_started).await?;
+
+        let store = NodeImageStore { runtime: remote.clone(), root_dir, adds_short_names: false };
         match &arguments.command {
-            ImageCommand::Import { file } => import(&store()?, file).await,
+            ImageCommand::Import { file } => import(&store, file).await,
             ImageCommand::Ls { output: StoreOutputFormat::Table } => list(&remote).await,
             ImageCommand::Ls { output: StoreOutputFormat::Json } => {
                 let images = remote.list_images().await?.into_iter();
@@ -40,12 +55,12 @@ pub fn run(arguments: ImageArguments) -> LocalBoxFuture<'static, anyhow::Result<
             }
             ImageCommand::Rm { images } => {
                 for image in images {
-                    store()?.remove(image).await?;
+                    store.remove(image).await?;
                     println!("Removed {image}");
                 }
                 Ok(())
             }
-            ImageCommand::Prune => prune(&store()?, &ContainerdOptions::below(&arguments.data_dir)).await,
+            ImageCommand::Prune => prune(&store, &ContainerdOptions::below(&arguments.data_dir)).await,
         }
     })
 }
