@@ -99,7 +99,9 @@ async fn revoke_admin(admin: &AdminOptions) -> anyhow::Result<()> {
     // The operation also fails if only an agent is away.
     if generation().await.is_ok_and(|after| after > before) {
         match crate::snapshot::save_through(admin, "revoke-admin").await {
-            Ok(path) => println!("The snapshot {} has the revocation.", path.display()),
+            Ok(path) => {
+                println!("Saved the snapshot {}, in which the old kubeconfigs are revoked.", path.display());
+            }
             Err(error) => eprintln!("warning: cannot save a snapshot with the revocation: {error:#}"),
         }
     }

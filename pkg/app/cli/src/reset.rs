@@ -57,9 +57,7 @@ async fn reset_or_restore(options: &ServerOptions) -> anyhow::Result<()> {
         reset_stopped(data_dir, true)?;
         println!("Now start it without --cluster-reset. Other servers stop when they come back, and say why. On each,");
     }
-    println!(
-        "`coracle machine rejoin --server https://THIS_SERVER:6443`, or one start with --resync, lets it join again."
-    );
+    println!("run `coracle machine rejoin --server https://THIS_SERVER:6443`, or start the server once with --resync.");
     Ok(())
 }
 

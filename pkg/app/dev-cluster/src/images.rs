@@ -119,8 +119,8 @@ async fn save(image: &str, archive: &Path) -> anyhow::Result<()> {
             Err(error) => reasons += &format!("\n  {error:#}"),
         }
     }
-    ensure!(!reasons.is_empty(), "{image} is no archive, and neither Docker nor Podman is installed");
-    bail!("{image} is no archive, and no engine has this image:{reasons}")
+    ensure!(!reasons.is_empty(), "there is no file {image}, and neither Docker nor Podman is installed");
+    bail!("{image} is neither a file nor an image of Docker or Podman:{reasons}")
 }
 
 /// A Deployment, StatefulSet or DaemonSet.

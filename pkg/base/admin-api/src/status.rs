@@ -244,7 +244,7 @@ impl fmt::Display for ClusterStatus {
                 2 => "Add a third, or give one `non-voting: true`: see docs/two-machines.md.",
                 _ => "An odd number is better.",
             };
-            writeln!(f, "{voters} servers vote: they tolerate no more failures than {}. {advice}", voters - 1)?;
+            writeln!(f, "{voters} servers vote: that is no safer than {}. {advice}", voters - 1)?;
         }
         if voters == 1
             && let Some(voter) = self.servers.iter().find(|server| server.votes())

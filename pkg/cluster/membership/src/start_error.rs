@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use storage::StorageError;
 
-const REJOIN: &str = "`coracle machine rejoin`, or one start with --resync, sets its data aside and joins again";
+const REJOIN: &str =
+    "`coracle machine rejoin`, or starting the server once with --resync, sets its data aside and joins again";
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {

@@ -109,7 +109,7 @@ impl Rejoin {
         if has_data {
             let ours = own.as_ref().and_then(|own| own.cluster);
             if ours.is_some_and(|id| self.lineage.earlier.contains(&id)) {
-                println!("The cluster was restored or reset. Only its old servers have the changes that it has lost.");
+                println!("The cluster was restored or reset. Changes that it lacks stay in this server's old data.");
             } else if ours.is_some() && ours != self.lineage.cluster {
                 self.print_other_cluster()?;
             }
@@ -147,7 +147,8 @@ impl Rejoin {
         let is_ready = async || Ok(tokio::time::timeout(ELECTION_LIMIT, raw::get(&client, "/readyz")).await??);
         if until(ELECTION_LIMIT, is_ready).await.is_err() {
             bail!(
-                "{} is not ready without this server, so the data stays; first run `coracle server remove` on another server",
+                "{} is not ready without this server, so the data stays. Run this command on the machine that has to join. \
+                 If that is this one, first run `coracle server remove` on another server",
                 self.url
             );
         }

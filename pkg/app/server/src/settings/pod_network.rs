@@ -32,7 +32,7 @@ pub fn check_nodes(storage: &Storage, options: &NodeOptions) -> anyhow::Result<(
         obstacles.extend(orders::obstacle(&json::from_slice(node.body())?, backend));
     }
 
-    ensure!(obstacles.is_empty(), "not all nodes can follow. {}", obstacles.join(". "));
+    ensure!(obstacles.is_empty(), "not all nodes can use that pod network. {}", obstacles.join(". "));
     Ok(())
 }
 

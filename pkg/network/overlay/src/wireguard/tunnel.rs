@@ -157,7 +157,7 @@ pub async fn obstacle(netlink: &Netlink, port: u16) -> Option<String> {
     }
     if let Ok(Err(_)) = spawn_blocking(in_kernel::family_id).await {
         return Some(
-            "has no WireGuard in its kernel; install the module or run wireguard-go, and restart Coracle there"
+            "has no WireGuard in its kernel; install the module or run `wireguard-go coracle-wg`, and restart Coracle there"
                 .to_owned(),
         );
     }

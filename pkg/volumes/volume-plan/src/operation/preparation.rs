@@ -179,7 +179,7 @@ fn writes_lost(
         DataSource::Standby { time } => {
             let lost = volume.record.loss.as_ref().map_or(String::new(), |loss| format!(" at {}", format(loss.since)));
             format!(
-                "Started on {to} from the copy of {}. The later writes on {from} are missing. It was found lost{lost}, and had stopped by {}",
+                "Started on {to} from the copy of {}. The later writes on {from} are missing. That node was marked as lost{lost}, and was off by {} at the latest",
                 format(*time),
                 format(facts.now)
             )
