@@ -95,9 +95,9 @@ fn restrict_pods(guide: &Page, hosts: &[Host]) -> anyhow::Result<()> {
     guide.with("restart coracle", "restart coracle-agent").run(agent, SECCOMP, 0)?;
     guide.until(server, SECCOMP, 1, "Seccomp:\t2")?;
 
-    guide.with("\nblocked\n", "\nopen\n").repeat(server, POLICY, 1)?;
-    guide.run_all(server, POLICY, 0..1)?;
-    guide.until(server, POLICY, 1, "blocked")
+    guide.repeat(server, POLICY, 0)?;
+    guide.run_all(server, POLICY, 1..2)?;
+    guide.with("\nopen\n", "\nblocked\n").until(server, POLICY, 0, "blocked")
 }
 
 fn replace_credentials(guide: &Page, server: &Host) -> anyhow::Result<()> {
