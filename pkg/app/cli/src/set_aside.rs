@@ -1,7 +1,8 @@
 //! A server keeps only the newest data that was set aside. So a reset, a restore or a new join deletes the data from before
 //! the last one.
 
-use std::path::Path;
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use component_base::durable;
@@ -11,12 +12,7 @@ use crate::question::{choose, is_at_terminal};
 /// Names the older data that goes when the directory `replaced`, `server` or `db`, is set aside. At a terminal, the user can
 /// keep it.
 pub fn review_older(data_dir: &Path, replaced: &str, may_ask: bool) -> anyhow::Result<()> {
-    for older in backup::restore::left_over(data_dir) {
-        let name = older.file_name().unwrap_or_default().to_string_lossy();
-        if !name.starts_with(replaced) {
-            continue;
-        }
-
+    for older in older_data(data_dir, replaced) {
         eprintln!(
             "Only {} has the data from before the last reset, restore or join. Going on deletes it.",
             older.display()
@@ -25,14 +21,33 @@ pub fn review_older(data_dir: &Path, replaced: &str, may_ask: bool) -> anyhow::R
             continue;
         }
         match choose("Keep the older data too, or delete it?", &["keep", "delete"]) {
-            Some("keep") => {
-                let kept = data_dir.join(format!("kept-{name}"));
-                durable::rename(&older, &kept).with_context(|| older.display().to_string())?;
-                eprintln!("It is now in {}.", kept.display());
-            }
+            Some("keep") => keep(data_dir, &older)?,
             Some(_) => {}
             None => bail!("nothing was changed"),
         }
     }
+    Ok(())
+}
+
+/// Saves that older data without a question.
+pub fn keep_older(data_dir: &Path, replaced: &str) -> anyhow::Result<()> {
+    for older in older_data(data_dir, replaced) {
+        keep(data_dir, &older)?;
+    }
+    Ok(())
+}
+
+fn older_data(data_dir: &Path, replaced: &str) -> Vec<PathBuf> {
+    backup::restore::left_over(data_dir).into_iter().filter(|older| name_of(older).starts_with(replaced)).collect()
+}
+
+fn name_of(directory: &Path) -> Cow<'_, str> {
+    directory.file_name().unwrap_or_default().to_string_lossy()
+}
+
+fn keep(data_dir: &Path, older: &Path) -> anyhow::Result<()> {
+    let kept = data_dir.join(format!("kept-{}", name_of(older)));
+    durable::rename(older, &kept).with_context(|| older.display().to_string())?;
+    eprintln!("The older data is now in {}.", kept.display());
     Ok(())
 }

@@ -118,6 +118,8 @@ impl Rejoin {
 
         self.service.stop().await?;
         let reviewed = self.check_works_alone().await.and_then(|()| match has_data {
+            // A member has only a copy of the cluster's store. That must not displace the data of an earlier run of this command.
+            true if is_member => set_aside::keep_older(&self.data_dir, "server"),
             true => set_aside::review_older(&self.data_dir, "server", !self.is_confirmed),
             false => Ok(()),
         });
