@@ -152,7 +152,7 @@ fn print_rest(request: &RecoveryRequest, server: &LocalService, journal: &Recove
     if request.options.rehearsal {
         println!("This is a rehearsal: the server only reads the bucket, and knows no other machine. The pods do run.");
     } else if journal.was_blank && !others.is_empty() {
-        println!("These Nodes count as off and are deleted, unless they answer: {}.", others.join(", "));
+        println!("These Nodes are deleted, unless they turn out to be running: {}.", others.join(", "));
     }
 
     report::print_promises(&journal.promised, !journal.was_blank);

@@ -165,6 +165,9 @@ impl RecoveryRequest {
             (Some(file), Some(_)) if !file.exists() => found.context(
                 "cannot read that snapshot (an application has the form release/NAME, deployment/NAME or pvc/NAME)",
             ),
+            (Some(file), None) if self.context.lacks_key() && !file.exists() && !directory.join(file).exists() => {
+                found.with_context(|| format!("this machine has no snapshot {}", file.display()))
+            }
             _ => found,
         }
     }

@@ -56,7 +56,9 @@ async fn explain_no_work(
     report::print_notes(undo);
     match undo.origin {
         _ if name.kind == CLAIM => println!("{name} keeps its data."),
-        UndoOrigin::Recovered => println!("{name} has not changed since its recovery."),
+        UndoOrigin::Recovered => {
+            println!("{name} has not changed since its recovery. --to TIME goes back to a point in time.")
+        }
         UndoOrigin::Present if request.context.lacks_key() => {
             bail!("this machine's snapshots show no change of {name}. {}", key_advice(command));
         }
@@ -228,7 +230,10 @@ async fn name_other_clusters(
     println!("The bucket has the backups of another cluster. Stop the one that you do not want, and choose:");
     report::print_clusters(&current, running.id, &request.key_flag());
     if is_empty {
-        bail!("this cluster has no volumes, and the bucket has another one");
+        bail!(
+            "nothing was recovered, because this machine runs a cluster of its own. If you have just installed it for the \
+             recovery, run `coracle-uninstall`, install with INSTALL_CORACLE_SKIP_START=1, and run this command again"
+        );
     }
     Ok(())
 }
