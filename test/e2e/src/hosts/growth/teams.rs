@@ -173,9 +173,9 @@ impl<'a> TwoTeams<'a> {
         self.hosts[0].kill()?;
         self.hosts[0].relaunch()?;
         self.k.until_ok("get --raw /readyz")?;
-        let restarted = Timestamp::now();
-        self.check()?;
-        self.standby_copy_after(restarted).map(drop)
+        // The kill may have interrupted a copy, which counts as a problem until the next one.
+        self.standby_copy_after(Timestamp::now())?;
+        self.check()
     }
 
     /// Waits for a new standby copy of the shop, and returns its time.
