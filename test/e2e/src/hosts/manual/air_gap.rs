@@ -39,7 +39,11 @@ pub fn followed() -> anyhow::Result<()> {
             page.with("docker://docker.io", &source).run(server, "1. Collect the files", 0)
         })?;
         step("install", || page.run(server, "2. Install", 0))?;
-        step("import the image", || page.run_all(server, "3. Import the images", 0..3))?;
+        step("import the image while containerd starts", || {
+            let containerd = eventually(|| server.run("cat /run/coracle/containerd/containerd.pid"))?;
+            server.run(&format!("kill -KILL {}", containerd.trim()))?;
+            page.run_all(server, "3. Import the images", 0..3)
+        })?;
         step("pull from a private registry", || pull(&page, server))?;
         manual.finish(&[PAGE])
     })

@@ -66,6 +66,11 @@ fn bring_back(page: &Page, first: &mut Host) -> anyhow::Result<()> {
 
     page.run(first, JOIN, 0)?;
     page.run(first, STEP, 0)?;
+    let old_data = first.run("find /var/lib/coracle -maxdepth 1 -name server-old-* -printf %f")?;
+    // A reader who runs it twice keeps the data from before the takeover.
+    page.run(first, STEP, 0)?;
+    first.run(&format!("test -d /var/lib/coracle/kept-{old_data}/db"))?;
+
     let status = page.repeat(first, STEP, 1)?;
     ensure!(status.contains("If server-2 is lost"), "the roles are not swapped: {status}");
     notes::until_served(first)
