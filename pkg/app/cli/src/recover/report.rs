@@ -74,10 +74,7 @@ pub fn print_undo(undo: &Undo) {
     match &undo.origin {
         UndoOrigin::State(state) => println!("{subject} returns from {state}."),
         UndoOrigin::Change(change) => {
-            println!(
-                "{subject} returns from {}, just before the last change ({change}).",
-                describe_time(undo.goal.time)
-            )
+            println!("{subject} returns from {}, just before this change ({change}).", describe_time(undo.goal.time))
         }
         UndoOrigin::Present | UndoOrigin::Recovered => {}
     }

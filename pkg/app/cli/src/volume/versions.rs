@@ -47,7 +47,7 @@ impl VersionRow {
             (backup.is_some_and(|entry| entry.origin == BackupOrigin::Foreign), "from another cluster"),
             (held.is_some_and(|held| held.is_empty), "empty"),
             (facts.claim(claim).is_none(), "the PVC is deleted"),
-            (volume.is_some_and(|volume| volume.name != version.volume), "from an earlier PVC of this name"),
+            (volume.is_some_and(|volume| volume.name != version.volume), "from another PVC of this name"),
             (version.time.is_some_and(|time| is_in_future(time, facts.now)), "a clock was wrong"),
             (
                 old_directories.any(|old| old.was_passed_over && version.set_aside_as() == Some(&old.id)),
