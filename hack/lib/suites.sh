@@ -45,8 +45,8 @@ suite install-archive files 1 DIST_ARCHIVE 'test/released/pod "$DIST_ARCHIVE"'
 suite install-package files 1 DIST_PACKAGE 'test/released/pod "$DIST_PACKAGE"'
 suite install-cargo source 35 '' 'test/released/from-source install'
 suite upgrade-node files 1 'OLD_RELEASE DIST_ARCHIVE' 'test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
-suite upgrade-fleet binary 10 'OLD_BINARY micromamba cgroup-v1 programs' \
-    'CORACLE_PREVIOUS_BINARY=$OLD_BINARY test/cluster/fleet fleet_comes_from_one_file'
+suite upgrade-fleet binary 10 'OLD_RELEASE micromamba cgroup-v1 programs' \
+    'CORACLE_PREVIOUS_ARCHIVE=$OLD_RELEASE test/cluster/fleet fleet_comes_from_one_file'
 suite last-release binary 22 '' 'test/released/last-release'
 
 suite ci-scenarios binary 20 '' 'hack/test --e2e'

@@ -6,7 +6,7 @@ pub mod restores;
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -25,8 +25,9 @@ use crate::kubectl::{Kubectl, eventually};
 
 /// The pause between looks at a run, whose steps are short.
 const GLANCE: Duration = Duration::from_millis(5);
-/// Variable with the program of an earlier release. Without it, the upgrade starts from another build of this one.
-const PREVIOUS: &str = "CORACLE_PREVIOUS_BINARY";
+/// Variable with the archive of an earlier release, whose binary needs the scripts beside it. Without it, the upgrade
+/// starts from another build of this one.
+const PREVIOUS: &str = "CORACLE_PREVIOUS_ARCHIVE";
 /// Where runs keep the sockets of their connections. The path must be short.
 const SOCKETS: &str = "/run/coracle/operator";
 
@@ -73,16 +74,23 @@ pub fn applied() -> anyhow::Result<()> {
 
 /// The paths of an earlier archive and of this build's.
 fn archives() -> anyhow::Result<(String, String)> {
+    let pack = |directory: &str, program: &Path| {
+        let sum = pack_program(&work_dir().join(directory), program)?;
+        anyhow::Ok(format!("{directory}/{}", sum.split_whitespace().last().unwrap_or_default()))
+    };
+    let new = pack("new", &binary())?;
+    if let Some(previous) = std::env::var_os(PREVIOUS) {
+        let old = "previous.tar.gz";
+        fs::copy(previous, work_dir().join(old)).context(PREVIOUS)?;
+        return Ok((old.to_owned(), new));
+    }
+
     let other = work_dir().join("other-build");
     // A further section changes the checksum, and survives when `hack/dist` strips the program.
     let section = work_dir().join("other-section");
     fs::write(&section, "other")?;
     shell(&format!("objcopy --add-section .other={} {} {}", section.display(), binary().display(), other.display()))?;
-    let pack = |directory: &str, program: PathBuf| {
-        let sum = pack_program(&work_dir().join(directory), &program)?;
-        anyhow::Ok(format!("{directory}/{}", sum.split_whitespace().last().unwrap_or_default()))
-    };
-    Ok((pack("old", std::env::var_os(PREVIOUS).map_or(other, PathBuf::from))?, pack("new", binary())?))
+    Ok((pack("old", &other)?, new))
 }
 
 fn file(archive: &str, hosts: &[Host]) -> String {
