@@ -51,7 +51,7 @@ suite last-release binary 22 '' 'test/released/last-release'
 
 suite ci-scenarios binary 20 '' 'hack/test --e2e'
 
-suite long-hosts binary 30 'OLD_BINARY programs' 'CORACLE_PREVIOUS_BINARY=$OLD_BINARY LIMIT=${LIMIT:-7200} test/cluster/run --long'
+suite long-hosts binary 40 'OLD_BINARY programs' 'CORACLE_PREVIOUS_BINARY=$OLD_BINARY LIMIT=${LIMIT:-7200} test/cluster/run --long'
 suite long-three-servers binary 20 '' 'hack/test --e2e --three-servers && hack/test --e2e conformance --three-servers'
 
 suite fleet-main binary 15 'micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_ --skip fleet_comes_from_one_file --skip fleet_is_monitored'
