@@ -38,7 +38,11 @@ pub async fn application(request: &RecoveryRequest, running: &RunningCluster, na
 
     report::print_undo(&undo);
     if request.context.lacks_key() && name.kind != CLAIM && matches!(undo.origin, UndoOrigin::Change(_)) {
-        eprintln!("warning: that state is a snapshot's, and may lack later changes. {}", key_advice(&command));
+        eprintln!(
+            "warning: that state is a snapshot's, and may lack later changes. If you recover it now, you will need --to TIME \
+             to get them back. {}",
+            key_advice(&command)
+        );
     }
     if name.kind == CLAIM && !undo.data.refusals.is_empty() {
         print_versions(request, running, &undo).await?;
