@@ -58,10 +58,13 @@ pub enum BackupStatus {
 pub const UNNAMED: &str = "(this server)";
 const STORE_REMEDY: &str =
     "`coracle store status` has the details. See \"Health of the store\" in docs/reference/backup.md.";
-const ABSENCE_REMEDY: &str = "Start that machine, or run `systemctl restart coracle` on it; `coracle status` there says why it \
-    has stopped. If it is gone for good, run `coracle machine remove NAME`. Once it is off, `coracle recover --machine-is-off` \
-    starts the pods of its local volumes elsewhere, from their copies or backups. If servers have new addresses, run \
-    `coracle reconnect ADDRESS...` with them on this server.";
+const START_REMEDY: &str =
+    "Start that machine, or run `systemctl restart coracle` on it; `coracle status` there says why it has stopped.";
+/// These commands write to the cluster, so they need a leader.
+const LOSS_REMEDY: &str = "If it is gone for good, run `coracle machine remove NAME`. Once it is off, \
+    `coracle recover --machine-is-off` starts the pods of its local volumes elsewhere, from their copies or backups.";
+const ADDRESS_REMEDY: &str =
+    "If servers have new addresses, run `coracle reconnect ADDRESS...` with them on this server.";
 const BACKUP_REMEDY: &str = "Remove the cause, then run `coracle backup now`. See docs/backup.md.";
 
 fn serialize_failures<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok, S::Error> {
@@ -103,19 +106,20 @@ impl ServerStatus {
         matches!(self.role, "leader" | "voter")
     }
 
-    fn problem(&self, store: &StoreReport) -> Problem {
+    fn problem(&self, store: &StoreReport, has_leader: bool) -> Problem {
         // A single server may have no name in the store.
         let member = store.members.iter().find(|member| member.name == self.name || member.name.is_empty());
-        let (reason, remedy) = match member.and_then(StoreMember::statistics) {
-            None => ("ServerSilent", ABSENCE_REMEDY),
-            Some(own) if store.problem_of(&self.name, own).is_some() => ("StoreFailing", STORE_REMEDY),
-            Some(_) => ("ServerNotReady", "If this lasts, read that server's log: `journalctl --unit=coracle`."),
+        let (reason, remedies): (_, &[&str]) = match member.and_then(StoreMember::statistics) {
+            None if has_leader => ("ServerSilent", &[START_REMEDY, LOSS_REMEDY, ADDRESS_REMEDY]),
+            None => ("ServerSilent", &[START_REMEDY, ADDRESS_REMEDY]),
+            Some(own) if store.problem_of(&self.name, own).is_some() => ("StoreFailing", &[STORE_REMEDY]),
+            Some(_) => ("ServerNotReady", &["If this lasts, read that server's log: `journalctl --unit=coracle`."]),
         };
         server_problem(
             reason,
             &self.name,
             format!("{}: {}", self.name, self.state),
-            &remedy.replace("NAME", &self.name),
+            &remedies.join(" ").replace("NAME", &self.name),
         )
     }
 
@@ -174,7 +178,7 @@ impl ClusterStatus {
         for server in &mut servers {
             server.may_stop = serving - usize::from(server.ready && server.votes()) >= quorum;
             if !server.ready {
-                problems.push(server.problem(store));
+                problems.push(server.problem(store, has_leader));
             }
         }
         for member in &store.members {
@@ -340,6 +344,17 @@ mod tests {
         let (mut group, store) = answers(&["a", "b"]);
         group["members"][1]["reachable"] = json!(false);
         assert!(status(&group, &store, false).problems[0].message.starts_with("there is no leader"));
+    }
+
+    #[test]
+    fn without_a_leader_no_remedy_needs_the_api() {
+        let (mut group, mut store) = answers(&["a", "b"]);
+        (group["members"][1]["reachable"], store["members"][1]["reachable"]) = (json!(false), json!(false));
+        let report = status(&group, &store, false);
+
+        let remedies = String::from_iter(report.problems.iter().map(|problem| &*problem.remedy));
+        assert!(remedies.contains("--cluster-reset") && remedies.contains("coracle reconnect"), "{remedies}");
+        assert!(!remedies.contains("machine remove") && !remedies.contains("coracle recover"), "{remedies}");
     }
 
     #[test]
