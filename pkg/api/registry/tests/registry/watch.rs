@@ -226,7 +226,14 @@ impl Watcher<'_> {
         if self.random.random_bool(0.5) {
             return self.list();
         }
-        let mut watch = self.watch(None).unwrap();
+        let mut watch = match self.watch(None) {
+            Ok(watch) => watch,
+            // The writers can fill a small history while the current objects are read.
+            Err(error) => {
+                assert_eq!(error.reason(), "Expired", "{error}");
+                return self.list();
+            }
+        };
         let mut items = Vec::new();
         while let Some(event) = watch.next().await {
             match event.unwrap() {
