@@ -140,24 +140,26 @@ impl Watcher<'_> {
             tokio::task::yield_now().await;
         }
         match watch {
-            Ok(watch) => self.follow(watch, from).await,
-            Err(error) => {
-                assert_eq!(error.reason(), "Expired", "{error}");
-                self.begin_again().await
-            }
+            Some(watch) => self.follow(watch, from).await,
+            None => self.begin_again().await,
         };
         self.seen
     }
 
-    /// Starts at a revision, or with the current objects.
-    fn watch(&self, from: Option<u64>) -> Result<Watch, apimachinery::ApiError> {
+    /// Starts at a revision, or with the current objects. Returns `None` if that revision has expired.
+    fn watch(&self, from: Option<u64>) -> Option<Watch> {
         let query = WatchQuery {
             selection: self.selection(),
             resource_version: from.map_or_else(String::new, |from| from.to_string()),
             allow_bookmarks: true,
             ..WatchQuery::default()
         };
-        self.world.registry.watch(self.world.found("configmaps").resource, Some("default"), query)
+        let watch = self.world.registry.watch(self.world.found("configmaps").resource, Some("default"), query);
+        if let Err(error) = &watch {
+            assert_eq!(error.reason(), "Expired", "{error}");
+        }
+
+        watch.ok()
     }
 
     /// Watches from about now to the end, with interruptions.
@@ -170,11 +172,8 @@ impl Watcher<'_> {
                 return self.seen;
             }
             from = match self.watch(Some(from)) {
-                Ok(watch) => self.follow(watch, from).await,
-                Err(error) => {
-                    assert_eq!(error.reason(), "Expired", "{error}");
-                    self.begin_again().await
-                }
+                Some(watch) => self.follow(watch, from).await,
+                None => self.begin_again().await,
             };
         }
     }
@@ -226,14 +225,8 @@ impl Watcher<'_> {
         if self.random.random_bool(0.5) {
             return self.list();
         }
-        let mut watch = match self.watch(None) {
-            Ok(watch) => watch,
-            // The writers can fill a small history while the current objects are read.
-            Err(error) => {
-                assert_eq!(error.reason(), "Expired", "{error}");
-                return self.list();
-            }
-        };
+        // The writers can fill a small history while the current objects are read.
+        let Some(mut watch) = self.watch(None) else { return self.list() };
         let mut items = Vec::new();
         while let Some(event) = watch.next().await {
             match event.unwrap() {
