@@ -64,12 +64,13 @@ pub fn without_the_api() -> anyhow::Result<()> {
 fn only(witness: &Host, subject: &str, reason: &str, text: &str) -> anyhow::Result<Verdict> {
     let found = verdict(witness, subject, text)?;
     ensure!(found.reason == reason, "{found:?}");
+
+    // Its remedy can change while other faults end, such as a lost quorum.
     eventually(|| {
-        let all = verdicts(witness)?;
-        ensure!(all.len() == 1, "{all:?}");
-        Ok(())
-    })?;
-    Ok(found)
+        let mut all = verdicts(witness)?;
+        ensure!(matches!(&all[..], [it] if it.subject == subject && it.reason == reason), "{all:?}");
+        Ok(all.remove(0))
+    })
 }
 
 fn shows(host: &mut Host, found: &Verdict, command: &str, text: &str) -> anyhow::Result<()> {
