@@ -30,16 +30,12 @@ pub fn leap() -> anyhow::Result<()> {
         // Past the end of all certificates, before the start of the new ones, and past the time to renew them.
         for days in [400, 0, 320] {
             step(&format!("all clocks show day {days}"), || {
-                clocks.iter().try_for_each(|clock| clock.set_clock(days * DAY))?;
+                set_clocks(&clocks, days, hosts)?;
                 eventually(|| has_fresh_certificates(&hosts[2], days).and_then(|()| all_work(hosts)))
             })?;
         }
         step("the agent's clock is corrected before the servers'", || {
-            clocks[1].set_clock(900 * DAY)?;
-            let jumps =
-                || fs::read_to_string(hosts[2].log_path()).map(|log| log.matches("system clock was changed").count());
-            let earlier = jumps()?;
-            eventually(|| Some(jumps()?).filter(|now| *now > earlier).context("the agent notices nothing"))?;
+            set_clocks(&clocks[1..], 900, &hosts[2..])?;
             clocks[0].set_clock(900 * DAY)?;
             eventually(|| has_fresh_certificates(&hosts[2], 900).and_then(|()| all_work(hosts)))
         })?;
@@ -55,6 +51,25 @@ pub fn leap() -> anyhow::Result<()> {
         ensure!(pod_processes(&hosts[2]) == before, "the pod has restarted");
         hosts.iter_mut().try_for_each(Host::check_alive)
     })
+}
+
+/// Sets the clocks, and waits until the hosts have noticed. Without the kernel's report they look every ten seconds, and
+/// would miss a leap that is undone sooner.
+fn set_clocks(clocks: &[Faults], day: i64, hosts: &[Host]) -> anyhow::Result<()> {
+    let jumps =
+        |host: &Host| fs::read_to_string(host.log_path()).map(|log| log.matches("system clock was changed").count());
+    let earlier = hosts.iter().map(jumps).collect::<Result<Vec<_>, _>>()?;
+    for clock in clocks {
+        clock.set_clock(day * DAY)?;
+    }
+
+    for (host, earlier) in hosts.iter().zip(earlier) {
+        eventually(|| {
+            ensure!(jumps(host)? > earlier, "{} notices nothing", host.name);
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// Runs `coracle <line>` with the host's clock.
