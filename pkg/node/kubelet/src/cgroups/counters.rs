@@ -1,6 +1,6 @@
 //! The kernel's counters and limits of a cgroup, from the files of version 2 or else those of version 1.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Version 1 shows the lack of a memory limit as a number above this one.
 const UNLIMITED: u64 = 1 << 62;
@@ -19,6 +19,9 @@ const UNIFIED_FILES: [&str; 8] = [
     "memory.swap.current",
     "memory.swap.max",
 ];
+
+/// With systemd and version 2, crun puts a container into this group below its scope.
+const INNER_GROUP: &str = "container";
 
 /// A field is `None` if the kernel lacks it, or if the group has no such limit.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -48,7 +51,7 @@ pub struct CgroupCounters {
     pub oom_kills: Option<u64>,
     pub threads: Option<u64>,
     pub threads_max: Option<u64>,
-    /// Those of the group itself, without the groups below it.
+    /// Only containers and sandboxes count those of the groups below.
     pub processes: Vec<u32>,
 }
 
@@ -132,6 +135,46 @@ impl CgroupCounters {
             processes: text("cgroup.procs").lines().flat_map(str::parse).collect(),
         }
     }
+
+    /// Reads the group of a container or a sandbox. The kernel adds up the usage of the groups below it, but not their
+    /// processes, limits and throttling.
+    pub fn read_container(root: &Path, group: &str, wanted: CounterSet) -> Self {
+        let mut counters = Self::read(root, group, wanted);
+        if wanted == CounterSet::Usage {
+            return counters;
+        }
+        let hierarchy = if root.join("cgroup.controllers").exists() { root.to_owned() } else { root.join("cpu") };
+        let mut groups = groups_below(&hierarchy.join(group.trim_start_matches('/')));
+        if groups.iter().any(|below| below.ends_with(INNER_GROUP)) {
+            counters.narrow_to(&Self::read(root, &format!("{group}/{INNER_GROUP}"), wanted));
+        }
+        while let Some(below) = groups.pop() {
+            let text = std::fs::read_to_string(below.join("cgroup.procs")).unwrap_or_default();
+            counters.processes.extend(text.lines().flat_map(str::parse::<u32>));
+            groups.extend(groups_below(&below));
+        }
+        counters
+    }
+
+    /// Takes the limits of an inner group where they are lower. Either group may be the one that the kernel throttles.
+    fn narrow_to(&mut self, inner: &Self) {
+        let lower = |outer: Option<u64>, inner: Option<u64>| outer.into_iter().chain(inner).min();
+        self.memory_limit = lower(self.memory_limit, inner.memory_limit);
+        self.swap_limit = lower(self.swap_limit, inner.swap_limit);
+        self.threads_max = lower(self.threads_max, inner.threads_max);
+        // systemd rounds the quota of the scope.
+        if inner.quota_micros.is_some() {
+            (self.quota_micros, self.period_micros) = (inner.quota_micros, inner.period_micros);
+        }
+        self.periods = self.periods.max(inner.periods);
+        self.throttled_periods = self.throttled_periods.max(inner.throttled_periods);
+        self.throttled_nanos = self.throttled_nanos.max(inner.throttled_nanos);
+    }
+}
+
+fn groups_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
 }
 
 /// The value of a line `<name> <value>`.
@@ -150,7 +193,7 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, lines.replace(',', "\n") + "\n").unwrap();
         }
-        CgroupCounters::read(root.path(), "/c", CounterSet::All)
+        CgroupCounters::read_container(root.path(), "/c", CounterSet::All)
     }
 
     #[test]
@@ -197,5 +240,40 @@ mod tests {
         {
             assert_eq!((counters.quota_micros, counters.memory_limit), (None, None));
         }
+    }
+
+    #[test]
+    fn a_container_below_its_scope_has_the_same_counters() {
+        let usage = [("cgroup.controllers", ""), ("c/memory.current", "17"), ("c/pids.current", "3")];
+        let of_runc = [
+            ("c/cgroup.procs", "5,6"),
+            ("c/cpu.stat", "usage_usec 30,nr_periods 8,nr_throttled 4,throttled_usec 9"),
+            ("c/cpu.max", "12500 100000"),
+            ("c/memory.max", "64"),
+            ("c/memory.swap.max", "0"),
+            ("c/pids.max", "100"),
+        ];
+        let of_crun = [
+            ("c/cgroup.procs", ""),
+            ("c/cpu.stat", "usage_usec 30,nr_periods 8,nr_throttled 0,throttled_usec 0"),
+            ("c/cpu.max", "13000 100000"),
+            ("c/memory.max", "64"),
+            ("c/memory.swap.max", "max"),
+            ("c/pids.max", "100"),
+            ("c/container/cgroup.procs", "5,6"),
+            ("c/container/cpu.stat", "usage_usec 29,nr_periods 8,nr_throttled 4,throttled_usec 9"),
+            ("c/container/cpu.max", "12500 100000"),
+            ("c/container/memory.max", "64"),
+            ("c/container/memory.swap.max", "0"),
+            ("c/container/pids.max", "max"),
+        ];
+        assert_eq!(read(&[&usage[..], &of_crun[..]].concat()), read(&[&usage[..], &of_runc[..]].concat()));
+    }
+
+    #[test]
+    fn processes_count_in_the_groups_that_a_container_makes_itself() {
+        let old = read(&[("cpu/c/cgroup.procs", "5"), ("cpu/c/system.slice/a.service/cgroup.procs", "6")]);
+        let new = read(&[("cgroup.controllers", ""), ("c/container/init.scope/cgroup.procs", "5,6")]);
+        assert_eq!([old.processes, new.processes], [[5, 6], [5, 6]]);
     }
 }

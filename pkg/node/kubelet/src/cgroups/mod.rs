@@ -136,6 +136,11 @@ impl CgroupManager {
         CgroupCounters::read(&self.root, path, wanted)
     }
 
+    /// The counters of a container or a sandbox.
+    pub fn container_counters(&self, pod: &Pod, id: &str, wanted: CounterSet) -> CgroupCounters {
+        CgroupCounters::read_container(&self.root, &self.container_path(pod, id), wanted)
+    }
+
     fn pod_group(&self, class: QosClass, uid: &str) -> String {
         match self.systemd {
             None => format!("{}/pod{uid}", self.class_path(class)),

@@ -109,7 +109,7 @@ fn read_cgroups(
         let uid = container.labels.remove(names::POD_UID)?;
         let pod = pods.iter().find(|pod| pod.uid() == uid)?;
         Some(ContainerSample {
-            counters: cgroups.counters(&cgroups.container_path(pod, &container.id), wanted),
+            counters: cgroups.container_counters(pod, &container.id, wanted),
             at: Timestamp::now(),
             container: container.labels.remove(names::CONTAINER_NAME).unwrap_or_default(),
             id: container.id,

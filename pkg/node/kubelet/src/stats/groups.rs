@@ -93,7 +93,7 @@ impl PodMeter<'_> {
             // Only that runtime knows the name. Dashboards just ask that there is one.
             RuntimeChoice::Endpoint(_) => "pause",
         };
-        let processes = self.kubelet.cgroups.counters(&group.path, CounterSet::Processes).processes;
+        let processes = self.kubelet.cgroups.container_counters(&self.pod, id, CounterSet::Processes).processes;
         let network = processes.first().and_then(|id| NetworkSample::of_process(*id));
         MeasuredGroup { image: chosen.to_owned(), network, ..group }
     }
