@@ -142,7 +142,7 @@ impl Ipam {
         for (created, address) in addresses.iter().enumerate() {
             match File::create_new(self.dir.join(address.to_string())) {
                 Ok(mut file) => {
-                    if let Err(error) = write!(file, "{container_id}\n{interface}") {
+                    if let Err(error) = file.write_all(format!("{container_id}\n{interface}").as_bytes()) {
                         addresses.iter().take(created + 1).try_for_each(|address| self.free(*address))?;
                         return Err(self.failed("writing to")(error));
                     }
@@ -194,7 +194,8 @@ impl Ipam {
     pub fn release_addresses(&self, stale: impl Fn(IpAddr, &str, &str) -> bool) -> Result<Vec<IpAddr>, Error> {
         let mut freed = Vec::new();
         self.each(|address, id, name| {
-            if stale(address, id, name) {
+            // A plugin that was killed before it wrote the owner has left an empty file, which no DEL would match.
+            if id.is_empty() || stale(address, id, name) {
                 self.free(address)?;
                 freed.push(address);
             }
@@ -275,6 +276,15 @@ mod tests {
         std::fs::write(dir.path().join(LAST), "fd00:1::ffff:fffe").unwrap();
         let reserve = |id: &str| ipam.reserve(id, "eth0", "").map(|ip| ip.to_string()).unwrap();
         assert_eq!(["a", "b", "c"].map(reserve), ["fd00:1::ffff:ffff", "fd00:1::2", "fd00:1::3"]);
+    }
+
+    #[test]
+    fn a_reservation_that_was_cut_short_goes_with_the_next_release() {
+        let dir = tempfile::tempdir().unwrap();
+        let ipam = Ipam::open(dir.path(), pool("10.1.0.0/24")).unwrap();
+        ipam.reserve("running", "eth0", "").unwrap();
+        std::fs::write(dir.path().join("10.1.0.3"), "").unwrap();
+        assert_eq!(ipam.release("killed", "eth0").unwrap(), ["10.1.0.3".parse::<IpAddr>().unwrap()]);
     }
 
     #[test]

@@ -82,7 +82,7 @@ async fn pre_stop(
     }
 }
 
-/// Stops all containers, first the main ones together and then the sidecars in reverse order, and finally the
+/// Stops all containers, first the main ones together and then the sidecars in reverse order, and finally all
 /// sandboxes.
 pub async fn kill_pod(
     kubelet: &Arc<Kubelet>,
@@ -120,10 +120,10 @@ pub async fn kill_pod(
         }
     });
     join_all(kills).await;
+    let mut outcome = Ok(());
+    // A sandbox that is not ready may still have its address, because only this call frees the network.
     for sandbox in &status.sandboxes {
-        if sandbox.ready || sandbox.id == status.sandboxes.first().map_or("", |s| &s.id) {
-            kubelet.runtime.stop_pod_sandbox(&sandbox.id).await?;
-        }
+        outcome = outcome.and(kubelet.runtime.stop_pod_sandbox(&sandbox.id).await);
     }
-    Ok(())
+    outcome
 }

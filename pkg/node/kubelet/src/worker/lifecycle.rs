@@ -20,6 +20,8 @@ impl PodWorker {
     pub(super) async fn terminate(&mut self) {
         drop(tokio::time::timeout(RETRY_MAX, self.starting.lock()).await);
         self.resize = crate::resize::ResizeProgress::default();
+        // The runtime does not show whether an earlier stop got as far as the network.
+        let mut is_network_freed = false;
         loop {
             let desired = self.desired.lock().clone();
             let pod = desired.pod.clone();
@@ -33,7 +35,7 @@ impl PodWorker {
             self.kubelet.probes.stop_restarting(pod.uid());
             self.kubelet.probes.sync(&pod, &self.runtime, &self.changed);
             self.report_unless_gone(&desired, false);
-            if self.runtime.is_stopped() {
+            if self.runtime.is_stopped() && (is_network_freed || self.runtime.sandboxes.is_empty()) {
                 break;
             }
             let kubelet = self.kubelet.clone();
@@ -41,6 +43,7 @@ impl PodWorker {
             let kill = kill::kill_pod(&kubelet, &pod, &runtime, grace(&desired));
             tokio::select! {
                 outcome = kill => {
+                    is_network_freed = outcome.is_ok();
                     if let Err(error) = outcome {
                         self.warn(&pod, &SyncError::Kill(error), "stop pod");
                         tokio::time::sleep(RETRY).await;

@@ -128,3 +128,37 @@ async fn a_dead_container_takes_its_logs_along() {
     bench.kubelet.remove(&uid);
     bench.until("removed", |_| !directory.exists()).await;
 }
+
+/// Leaves what a stop that was cut short leaves: a sandbox without a process.
+async fn leave_dead_sandbox(bench: &Bench, pod: &Value, attempt: u32) {
+    let (kubelet, pod) = (&bench.kubelet, serde_json::from_value(pod.clone()).unwrap());
+    let users = crate::userns::of_node();
+    let config = crate::runtime::sandbox::sandbox_config(&pod, attempt, &kubelet.config, &kubelet.cgroups, &users);
+    bench.fake.kill_sandbox(&kubelet.runtime.run_pod_sandbox(config, "").await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_sandboxes_of_a_finished_pod_are_stopped_until_that_succeeds() {
+    let bench = Bench::new();
+    let pod = json!({"metadata": {"name": "u", "uid": "u"}, "spec": {"containers": [container("a")]},
+        "status": {"phase": "Succeeded"}});
+    for attempt in 0..2 {
+        leave_dead_sandbox(&bench, &pod, attempt).await;
+    }
+    bench.fake.fail("stop_pod_sandbox", 1);
+    bench.bind_object(pod);
+    bench.kubelet.ended("u").unwrap().cancelled().await;
+    assert_eq!(["0", "1"].map(|number| bench.called(&format!("stop_pod_sandbox sandbox-{number}"))), [2, 2]);
+}
+
+#[tokio::test]
+async fn all_earlier_sandboxes_are_stopped_before_a_new_one_starts() {
+    let bench = Bench::new();
+    let pod = json!({"metadata": {"name": "u", "uid": "u"}, "spec": {"containers": [container("a")]}});
+    for attempt in 0..2 {
+        leave_dead_sandbox(&bench, &pod, attempt).await;
+    }
+    bench.bind_object(pod);
+    until_started(&bench, "u", "sandbox-2-a-0").await;
+    assert_eq!(bench.called("stop_pod_sandbox"), 2);
+}
