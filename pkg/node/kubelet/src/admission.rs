@@ -83,11 +83,12 @@ pub fn check_app_armor(pod: &Pod, is_enabled: impl FnOnce() -> bool) -> Result<(
 }
 
 /// Rejects a pod that must not get the image's supplementary groups if the runtime cannot guarantee that.
-pub fn check_groups(pod: &Pod, runtime: &v1::StatusResponse) -> Result<(), PodFailure> {
+pub fn check_groups(pod: &Pod, runtime: &v1::StatusResponse, version: &v1::VersionResponse) -> Result<(), PodFailure> {
     if !wants_strict_groups(pod) || runtime.features.is_some_and(|f| f.supplemental_groups_policy) {
         return Ok(());
     }
-    let message = "SupplementalGroupsPolicy=Strict is not supported in this node".to_owned();
+    let needs = crate::runtime::needs::RuntimeFeature::StrictGroups.needs(version);
+    let message = format!("SupplementalGroupsPolicy=Strict is not supported in this node: {needs}");
     Err(PodFailure::new("SupplementalGroupsPolicyNotSupported", message))
 }
 
@@ -242,7 +243,9 @@ mod tests {
             features: Some(v1::RuntimeFeatures { supplemental_groups_policy }),
             ..Default::default()
         };
-        let reason = |pod: &Pod, runtime| check_groups(pod, &runtime).map_err(|failure| failure.reason);
+        let reason = |pod: &Pod, runtime| {
+            check_groups(pod, &runtime, &v1::VersionResponse::default()).map_err(|failure| failure.reason)
+        };
         assert_eq!(reason(&strict, runtime(true)), Ok(()));
         for unable in [runtime(false), v1::StatusResponse::default()] {
             assert_eq!(reason(&strict, unable.clone()), Err("SupplementalGroupsPolicyNotSupported".to_owned()));

@@ -174,7 +174,8 @@ impl Kubelet {
             return Ok(userns::of_node());
         }
         let handler = self.runtime_handler(pod).await?;
-        userns::check(&self.runtime_handlers().await?, &handler)?;
+        let version = self.runtime.version().await.map_err(LookupError::from)?;
+        userns::check(&self.runtime_handlers().await?, &handler, &version)?;
         self.user_namespaces.of_pod(pod.uid())
     }
 

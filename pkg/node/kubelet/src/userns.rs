@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::lookup_error::LookupError;
+use crate::runtime::needs::RuntimeFeature;
 
 const LENGTH: u32 = 1 << 16;
 /// The first range belongs to the node itself. The last one includes an ID that the kernel reserves.
@@ -64,13 +65,13 @@ impl UserNamespaceRecord {
     }
 }
 
-/// The reason why a pod gets no user namespace. The messages about missing support are upstream's.
+/// The reason why a pod gets no user namespace. The messages about missing support begin like upstream's.
 #[derive(Debug, thiserror::Error)]
 pub enum UserNamespaceError {
     #[error(transparent)]
     Lookup(#[from] LookupError),
-    #[error("can't set `spec.hostUsers: false`, {}", unsupported(handler, *is_unknown))]
-    Unsupported { handler: String, is_unknown: bool },
+    #[error("can't set `spec.hostUsers: false`, {}", unsupported(handler, why))]
+    Unsupported { handler: String, why: String },
     #[error("create user namespace: could not find an empty slot to allocate a user namespace")]
     Exhausted,
     #[error("create user namespace: {0}")]
@@ -81,10 +82,9 @@ pub enum UserNamespaceError {
     BadIds { users: String, groups: String },
 }
 
-fn unsupported(handler: &str, is_unknown: bool) -> String {
+fn unsupported(handler: &str, why: &str) -> String {
     let who = if handler.is_empty() { "runtime".to_owned() } else { format!("RuntimeClass handler {handler:?}") };
-    let why = if is_unknown { format!(": the handler {handler:?} is not known") } else { String::new() };
-    format!("{who} does not support user namespaces{why}")
+    format!("{who} does not support user namespaces: {why}")
 }
 
 /// Allocates ranges.
@@ -162,14 +162,22 @@ pub fn of_node() -> v1::UserNamespace {
 }
 
 /// Checks whether the runtime handler supports user namespaces.
-pub fn check(handlers: &[v1::RuntimeHandler], handler: &str) -> Result<(), UserNamespaceError> {
+pub fn check(
+    handlers: &[v1::RuntimeHandler],
+    handler: &str,
+    runtime: &v1::VersionResponse,
+) -> Result<(), UserNamespaceError> {
     let found = handlers.iter().find(|h| h.name == handler);
     if found.and_then(|h| h.features).is_some_and(|features| features.user_namespaces) {
         return Ok(());
     }
     // A runtime that lists no handlers is just too old.
-    let is_unknown = found.is_none() && !handlers.is_empty();
-    Err(UserNamespaceError::Unsupported { handler: handler.to_owned(), is_unknown })
+    let why = if found.is_none() && !handlers.is_empty() {
+        format!("the handler {handler:?} is not known")
+    } else {
+        RuntimeFeature::UserNamespaces.needs(runtime)
+    };
+    Err(UserNamespaceError::Unsupported { handler: handler.to_owned(), why })
 }
 
 #[cfg(test)]
@@ -223,19 +231,20 @@ mod tests {
             features: Some(v1::RuntimeHandlerFeatures { user_namespaces, ..Default::default() }),
         };
         let handlers = [handler("", true), handler("old", false)];
-        assert!(check(&handlers, "").is_ok());
+        let runtime = v1::VersionResponse::default();
+        assert!(check(&handlers, "", &runtime).is_ok());
+        let needs = RuntimeFeature::UserNamespaces.needs(&runtime);
         let refused = [
-            (&[][..], "", "runtime does not support user namespaces"),
-            (&handlers, "old", "RuntimeClass handler \"old\" does not support user namespaces"),
-            (
-                &handlers,
-                "new",
-                "RuntimeClass handler \"new\" does not support user namespaces: the handler \"new\" is not known",
-            ),
+            (&[][..], "", "runtime", needs.as_str()),
+            (&handlers, "old", "RuntimeClass handler \"old\"", needs.as_str()),
+            (&handlers, "new", "RuntimeClass handler \"new\"", "the handler \"new\" is not known"),
         ];
-        for (handlers, name, why) in refused {
-            let refusal = check(handlers, name).expect_err("no user namespaces").to_string();
-            assert_eq!(refusal, format!("can't set `spec.hostUsers: false`, {why}"));
+        for (handlers, name, who, why) in refused {
+            let refusal = check(handlers, name, &runtime).expect_err("no user namespaces").to_string();
+            assert_eq!(
+                refusal,
+                format!("can't set `spec.hostUsers: false`, {who} does not support user namespaces: {why}")
+            );
         }
     }
 }

@@ -5,6 +5,7 @@ pub mod confirmation;
 pub mod container_config;
 pub mod env;
 mod env_file;
+pub mod needs;
 pub mod observe;
 pub mod pod_network;
 pub mod restarts;
@@ -102,7 +103,7 @@ impl PodRuntimeStatus {
         self.containers.iter().filter(|c| c.state == ContainerRunState::Running)
     }
 
-    /// Whether nothing of the pod uses the node any more.
+    /// Whether no process of the pod runs any more. Its sandboxes may still have their addresses.
     pub fn is_stopped(&self) -> bool {
         self.running().next().is_none() && self.sandboxes.iter().all(|s| !s.ready)
     }

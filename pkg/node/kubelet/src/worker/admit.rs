@@ -94,7 +94,8 @@ impl PodWorker {
     async fn judge_with_runtime(&self, pod: &Pod) -> Result<Result<(), PodFailure>, SyncError> {
         let kubelet = &self.kubelet;
         if admission::wants_strict_groups(pod)
-            && let Err(failure) = admission::check_groups(pod, &kubelet.runtime.status().await?)
+            && let Err(failure) =
+                admission::check_groups(pod, &kubelet.runtime.status().await?, &kubelet.runtime.version().await?)
         {
             return Ok(Err(failure));
         }
