@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 
+use super::exit_status::{self, StatusWatch};
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::respond::Response;
 use crate::outbound::dial::BoxStream;
@@ -89,6 +90,9 @@ impl http_body::Body for BodyWithConnection {
 fn switch(context: &RequestContext<'_>, response: &mut http::Response<Incoming>) -> ApiResult<Response> {
     let client = context.upgrade.lock().take();
     let client = client.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
+    let info = &context.info;
+    let is_command = info.group.is_empty() && matches!(info.subresource, "exec" | "attach");
+    let watch = StatusWatch::of(response.headers()).filter(|_| is_command);
     let backend = hyper::upgrade::on(&mut *response);
     let shutdown = context.server.shutdown.clone();
     let task = shutdown.clone();
@@ -96,6 +100,9 @@ fn switch(context: &RequestContext<'_>, response: &mut http::Response<Incoming>)
         let (Ok(client), Ok(backend)) = (client.await, backend.await) else { return };
         let mut client = TokioIo::new(client);
         let mut backend = TokioIo::new(backend);
+        if let Some(watch) = watch {
+            return exit_status::relay(client, backend, watch, &task).await;
+        }
         // Ends when both directions have ended, or one fails.
         let copied = task.race(tokio::io::copy_bidirectional(&mut client, &mut backend)).await;
         if let Some(Err(error)) = copied {

@@ -4,6 +4,7 @@
 pub mod aggregated;
 mod connect;
 mod errors;
+mod exit_status;
 mod forward;
 mod pods;
 mod proxy;

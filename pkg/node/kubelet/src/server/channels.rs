@@ -111,12 +111,14 @@ async fn pass_output(
     open: &[u8],
     mut has_output: Option<HasOutput>,
 ) {
+    let mut has_status = false;
     // An empty message on the first output tells the client that the streams are open.
     let mut message: Vec<u8> = open.iter().copied().filter(|channel| *channel != STDIN).take(1).collect();
     while message.is_empty() || client.send(Message::binary(std::mem::take(&mut message))).await.is_ok() {
         match spdy::read(&mut server).await {
             Ok(SpdyFrame::Data { stream, bytes }) if !bytes.is_empty() => {
                 let channel = (stream / 2) as u8;
+                has_status |= channel == STATUS;
                 // The status comes last, so the attach was silent if the status is its first data.
                 let has_missed_output = match has_output.take() {
                     Some(has_output) if channel == STATUS => has_output.await,
@@ -129,6 +131,22 @@ async fn pass_output(
             Ok(_) => {}
         }
     }
-    let normal = CloseFrame { code: CloseCode::Normal, reason: "".into() };
-    let _ = client.send(Message::Close(Some(normal))).await;
+    // Clients take a normal end without a status for success.
+    let (code, reason) =
+        if has_status { (CloseCode::Normal, "") } else { (CloseCode::Error, "the container runtime sent no status") };
+    let _ = client.send(Message::Close(Some(CloseFrame { code, reason: reason.into() }))).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_end_is_normal_only_after_a_status() {
+        for (channel, expected) in [(1, CloseCode::Error), (STATUS, CloseCode::Normal)] {
+            let mut sent: Vec<Message> = Vec::new();
+            pass_output(&spdy::data(stream_of(channel), b"{}")[..], &mut sent, &[1, STATUS], None).await;
+            assert!(matches!(sent.last(), Some(Message::Close(Some(end))) if end.code == expected), "{sent:?}");
+        }
+    }
 }
