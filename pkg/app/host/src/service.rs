@@ -17,6 +17,8 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(3);
 /// Extra time beyond the pods' grace period, for the last status updates.
 const STATUS_TIME: Duration = Duration::from_secs(5);
+/// The time for the rest of a stop, as in the definitions of the service.
+const STOP_LIMIT: Duration = Duration::from_secs(120);
 
 /// Waits for SIGTERM or SIGINT.
 pub fn wait_for_signal() -> BoxFuture<'static, anyhow::Result<()>> {
@@ -63,10 +65,23 @@ pub fn stop_pods_if_machine_stops(node: Option<kubelet::shutdown::ShutdownSettin
         } else {
             return;
         }
-        if tokio::time::timeout(node.grace.total + STATUS_TIME, node.switch.drained()).await.is_err() {
+        let limit = node.grace.total + STATUS_TIME;
+        extend_stop(limit);
+        if tokio::time::timeout(limit, node.switch.drained()).await.is_err() {
             tracing::warn!("some pods did not stop in time");
         }
     })
+}
+
+/// Asks systemd or OpenRC to wait this much longer before it kills the service.
+fn extend_stop(extra: Duration) {
+    notify(&format!("EXTEND_TIMEOUT_USEC={}", (extra + STOP_LIMIT).as_micros()));
+    let Ok(service) = std::env::var("RC_SVCNAME") else { return };
+    // `stop_pre` of the service's script reads this value.
+    let path = format!("/run/openrc/options/{service}/extra_seconds");
+    if let Err(error) = std::fs::write(&path, extra.as_secs().to_string()) {
+        tracing::warn!(%error, path, "cannot ask OpenRC for more time");
+    }
 }
 
 /// Whether systemd or OpenRC is shutting down the machine.

@@ -23,7 +23,7 @@ pub async fn follow_logind(kubelet: Arc<Kubelet>) {
     let Some(settings) = kubelet.config.node_shutdown.clone().filter(|settings| settings.logind) else {
         return;
     };
-    logind::follow(settings.switch, settings.grace.total).await;
+    logind::follow(settings.switch, settings.grace.total, &kubelet.events).await;
 }
 
 /// Waits for a shutdown and then stops the pods. Runs until dropped.

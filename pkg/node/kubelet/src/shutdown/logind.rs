@@ -5,14 +5,20 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
+use client::EventType::Warning;
 use futures::TryStreamExt as _;
+use kubelet_base::events::KubeletEventRecorder;
 use zbus::{Connection, MessageStream, OwnedFd, OwnedVariant};
 
 use super::NodeShutdownState;
 use crate::bus::{self, DbusInterface, SYSTEM, SYSTEMD};
 
-/// The configuration that raises logind's maximum delay from its default of 5 s.
-const DROP_IN: &str = "/etc/systemd/logind.conf.d/99-coracle.conf";
+const DROP_INS: &str = "/etc/systemd/logind.conf.d";
+/// The file that raises logind's maximum delay from its default of 5 s. The last name wins, and packages have names such
+/// as `unattended-upgrades-logind-maxdelay.conf`.
+const DROP_IN: &str = "zz-coracle.conf";
+/// Its name up to 0.5.0.
+const EARLIER_DROP_IN: &str = "99-coracle.conf";
 const LOGIND: DbusInterface = DbusInterface {
     service: "org.freedesktop.login1",
     path: "/org/freedesktop/login1",
@@ -24,13 +30,21 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Sets `switch` when logind announces or cancels a shutdown, and delays the shutdown until the switch reports that all
 /// pods are stopped, or until logind's maximum delay is over. Runs until dropped; returns if there is no logind.
-pub async fn follow(switch: NodeShutdownState, wanted: Duration) {
+pub async fn follow(switch: NodeShutdownState, wanted: Duration, events: &KubeletEventRecorder) {
     if !Path::new(SYSTEM).exists() {
         tracing::info!("D-Bus is not available; a machine shutdown is noticed only when it stops the service");
         return;
     }
+    let warn = |granted: Duration| {
+        let message = format!(
+            "At a shutdown, logind waits only {granted:?} for pods, and --shutdown-grace-period is {wanted:?}. \
+             See InhibitDelayMaxSec in `systemd-analyze cat-config systemd/logind.conf`"
+        );
+        tracing::warn!("{message}");
+        events.node(Warning, "FailedToDelayShutdown", &message);
+    };
     loop {
-        let Err(error) = follow_once(Path::new(SYSTEM), Path::new(DROP_IN), &switch, wanted).await;
+        let Err(error) = follow_once(Path::new(SYSTEM), Path::new(DROP_INS), &switch, wanted, &warn).await;
         if bus::is_named(&error, "org.freedesktop.DBus.Error.ServiceUnknown") {
             tracing::info!("logind is not available; a machine shutdown is noticed only when it stops the service");
             return;
@@ -40,20 +54,27 @@ pub async fn follow(switch: NodeShutdownState, wanted: Duration) {
     }
 }
 
-/// Runs until the connection breaks.
+/// Runs until the connection breaks. `warn` gets logind's maximum delay if that stays too short.
 async fn follow_once(
     socket: &Path,
-    drop_in: &Path,
+    drop_ins: &Path,
     switch: &NodeShutdownState,
     wanted: Duration,
+    warn: impl Fn(Duration),
 ) -> zbus::Result<Infallible> {
     let bus = bus::connect(socket).await?;
     let DbusInterface { service, path, name } = LOGIND;
     // With the sender in the rule, no other program can announce a shutdown.
     let rule = format!("type='signal',sender='{service}',interface='{name}',member='PrepareForShutdown',path='{path}'");
     let mut announcements = MessageStream::for_match_rule(rule.as_str(), &bus, None).await?;
-    if longest(&bus).await? < wanted {
-        allow_longer(&bus, drop_in, wanted).await?;
+    let before = longest(&bus).await?;
+    // A delay that is too short is better than none.
+    let granted = allow(&bus, drop_ins, wanted, before).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, directory = %drop_ins.display(), "cannot set logind's maximum delay");
+        before
+    });
+    if granted < wanted {
+        warn(granted);
     }
     // The shutdown is delayed until the lock is closed.
     let mut lock = Some(inhibit(&bus).await?);
@@ -79,26 +100,33 @@ async fn longest(bus: &Connection) -> zbus::Result<Duration> {
     Ok(Duration::from_micros(micros.try_into()?))
 }
 
-async fn allow_longer(bus: &Connection, drop_in: &Path, wanted: Duration) -> zbus::Result<()> {
-    let text = format!(
-        "# Written by coracle for --shutdown-grace-period.\n[Login]\nInhibitDelayMaxSec={}\n",
-        wanted.as_secs()
-    );
-    if let Some(directory) = drop_in.parent() {
-        tokio::fs::create_dir_all(directory).await?;
+/// Raises logind's maximum delay from `granted` to `wanted`, and returns the result. Our file hides the settings of all
+/// others, so it is removed first, and written only if they allow less.
+async fn allow(bus: &Connection, drop_ins: &Path, wanted: Duration, mut granted: Duration) -> zbus::Result<Duration> {
+    let mut has_removed = false;
+    for name in [EARLIER_DROP_IN, DROP_IN] {
+        has_removed |= tokio::fs::remove_file(drop_ins.join(name)).await.is_ok();
     }
-    tokio::fs::write(drop_in, text).await?;
-    // SIGHUP makes logind read its configuration again.
-    SYSTEMD.call(bus, "KillUnit", &("systemd-logind.service", "all", 1_i32)).await?;
-    let now = longest(bus).await?;
-    if now < wanted {
-        tracing::warn!(
-            ?wanted,
-            ?now,
-            "logind's maximum delay is shorter than --shutdown-grace-period; see InhibitDelayMaxSec"
-        );
+    if has_removed {
+        granted = reload(bus).await?;
     }
-    Ok(())
+    if granted >= wanted {
+        return Ok(granted);
+    }
+    let seconds = wanted.as_secs_f64().ceil();
+    let text = format!("# Written by coracle for --shutdown-grace-period.\n[Login]\nInhibitDelayMaxSec={seconds}\n");
+    tokio::fs::create_dir_all(drop_ins).await?;
+    tokio::fs::write(drop_ins.join(DROP_IN), text).await?;
+    reload(bus).await
+}
+
+/// Makes logind read its configuration again, and returns its maximum delay.
+async fn reload(bus: &Connection) -> zbus::Result<Duration> {
+    const SIGHUP: i32 = 1;
+    SYSTEMD.call(bus, "KillUnit", &("systemd-logind.service", "all", SIGHUP)).await?;
+    // logind may answer one call before it handles the signal.
+    longest(bus).await?;
+    longest(bus).await
 }
 
 async fn inhibit(bus: &Connection) -> zbus::Result<OwnedFd> {
@@ -110,6 +138,7 @@ async fn inhibit(bus: &Connection) -> zbus::Result<OwnedFd> {
 mod tests {
     use std::io::Read as _;
     use std::os::fd::AsFd as _;
+    use std::path::PathBuf;
     use std::process::{Child, Command, Stdio};
 
     use tokio::io::AsyncReadExt as _;
@@ -157,17 +186,25 @@ mod tests {
     struct Logind {
         bus: Connection,
         calls: MessageStream,
+        drop_ins: PathBuf,
         delay: u64,
     }
 
     impl Logind {
-        async fn connect(socket: &Path) -> Self {
+        async fn connect(socket: &Path, drop_ins: &Path) -> Self {
             let bus = bus::connect(socket).await.expect("a bus");
             let calls = MessageStream::from(&bus);
             for name in [LOGIND.service, SYSTEMD.service] {
                 bus.request_name(name).await.expect("a name");
             }
-            Self { bus, calls, delay: 5_000_000 }
+            Self { bus, calls, drop_ins: drop_ins.to_owned(), delay: Self::configured(drop_ins) }
+        }
+
+        /// The delay of the last file by name, in microseconds.
+        fn configured(drop_ins: &Path) -> u64 {
+            let last = std::fs::read_dir(drop_ins).into_iter().flatten().flatten().map(|file| file.path()).max();
+            let text = last.map_or("5".to_owned(), |file| std::fs::read_to_string(file).expect("a file"));
+            text.trim().rsplit('=').next().expect("a value").parse::<u64>().expect("seconds") * 1_000_000
         }
 
         /// Answers calls until one takes a lock; returns the other end of that lock.
@@ -178,7 +215,7 @@ mod tests {
                 match header.member().map(|member| member.as_str()) {
                     Some("Get") => self.bus.reply(&header, &Variant::U64(self.delay)).await.expect("sent"),
                     Some("KillUnit") => {
-                        self.delay = 30_000_000;
+                        self.delay = Self::configured(&self.drop_ins);
                         self.bus.reply(&header, &()).await.expect("sent");
                     }
                     Some("Inhibit") => {
@@ -209,16 +246,16 @@ mod tests {
             return;
         };
         let socket = dir.path().join("bus");
-        let drop_in = dir.path().join("conf.d/99.conf");
-        let mut logind = Logind::connect(&socket).await;
+        let drop_ins = dir.path().join("conf.d");
+        let mut logind = Logind::connect(&socket, &drop_ins).await;
         let switch = NodeShutdownState::default();
         let followed = switch.clone();
-        let written = drop_in.clone();
         let follower =
-            tokio::spawn(async move { follow_once(&socket, &written, &followed, Duration::from_secs(30)).await });
+            tokio::spawn(
+                async move { follow_once(&socket, &drop_ins, &followed, Duration::from_secs(30), drop).await },
+            );
         let mut lock = logind.serve_until_inhibit().await;
         assert_eq!(logind.delay, 30_000_000, "it was told to wait longer");
-        assert!(std::fs::read_to_string(&drop_in).expect("written").contains("InhibitDelayMaxSec=30"));
 
         logind.say(true).await;
         switch.until(|state| state == ShutdownPhase::GoingDown).await;
@@ -231,5 +268,37 @@ mod tests {
         let mut lock = logind.serve_until_inhibit().await;
         follower.abort();
         assert!(is_released(&mut lock).await, "a follower that has stopped holds nothing");
+    }
+
+    #[tokio::test]
+    async fn the_longer_delay_wins_or_else_there_is_a_warning() {
+        const PACKAGE: &str = "unattended-upgrades-logind-maxdelay.conf";
+        for (files, expected) in [
+            ([(PACKAGE, 30), (EARLIER_DROP_IN, 300)], 300),
+            ([(PACKAGE, 600), (DROP_IN, 300)], 600),
+            ([(PACKAGE, 30), (DROP_IN, 900)], 300),
+            ([(PACKAGE, 30), ("zzz.conf", 20)], 20),
+        ] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let Some(_daemon) = Daemon::start(dir.path()) else {
+                eprintln!("SKIPPED: dbus-daemon is not installed");
+                return;
+            };
+            let (socket, drop_ins) = (dir.path().join("bus"), dir.path().join("conf.d"));
+            std::fs::create_dir(&drop_ins).expect("a directory");
+            for (name, seconds) in files {
+                std::fs::write(drop_ins.join(name), format!("InhibitDelayMaxSec={seconds}")).expect("written");
+            }
+            let mut logind = Logind::connect(&socket, &drop_ins).await;
+            let (switch, warned) = (NodeShutdownState::default(), std::cell::Cell::new(false));
+            tokio::select! {
+                ended = follow_once(&socket, &drop_ins, &switch, Duration::from_secs(300), |_| warned.set(true)) => {
+                    panic!("{ended:?}")
+                }
+                _ = logind.serve_until_inhibit() => {}
+            }
+            assert_eq!((logind.delay / 1_000_000, warned.get()), (expected, expected < 300), "{files:?}");
+            assert!(!drop_ins.join(EARLIER_DROP_IN).exists());
+        }
     }
 }
