@@ -26,6 +26,7 @@ pub const ALL: [Protocols; 5] = [
             "containerd-content.proto",
             "containerd-images.proto",
             "containerd-leases.proto",
+            "containerd-snapshots.proto",
         ],
         // Many readers share a container's status, so clones must be cheap.
         configure: |builder| builder.build_server(false).btree_map("."),

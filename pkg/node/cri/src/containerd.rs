@@ -15,6 +15,12 @@ use crate::{Error, v1};
 
 /// The containerd namespace of CRI's images.
 const NAMESPACE: &str = "k8s.io";
+const EXPIRY_LABEL: &str = "containerd.io/gc.expire";
+/// The label by which a manifest refers to its config.
+pub const CONFIG_REFERENCE: &str = "containerd.io/gc.ref.content.config";
+/// With a number, the labels by which a manifest refers to its layers, and an index to its manifests.
+pub const LAYER_REFERENCE: &str = "containerd.io/gc.ref.content.l.";
+pub const MANIFEST_REFERENCE: &str = "containerd.io/gc.ref.content.m.";
 
 /// A reference to content: media type, digest and size.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +54,7 @@ impl Containerd {
     }
 
     pub async fn begin_lease(&self, id: &str, expires_at: &str) -> Result<Lease> {
-        let labels = [("containerd.io/gc.expire".to_owned(), expires_at.to_owned())].into_iter().collect();
+        let labels = [(EXPIRY_LABEL.to_owned(), expires_at.to_owned())].into_iter().collect();
         let request = leases::CreateRequest { id: id.to_owned(), labels };
         let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
         match client.create(in_namespace(request, None)?).await {
@@ -59,17 +65,35 @@ impl Containerd {
     }
 
     pub async fn end_lease(&self, lease: Lease) -> Result<()> {
+        self.delete_lease(leases::DeleteRequest { id: lease.0, sync: false }).await
+    }
+
+    /// Like [`Self::end_lease`], but returns only when containerd has removed what the lease alone has kept.
+    pub async fn end_lease_and_collect(&self, lease: Lease) -> Result<()> {
+        self.delete_lease(leases::DeleteRequest { id: lease.0, sync: true }).await
+    }
+
+    async fn delete_lease(&self, request: leases::DeleteRequest) -> Result<()> {
         let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
-        let request = leases::DeleteRequest { id: lease.0, sync: false };
         client.delete(in_namespace(request, None)?).await?;
         Ok(())
     }
 
+    async fn all_leases(&self) -> Result<Vec<leases::Lease>> {
+        let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
+        Ok(client.list(in_namespace(leases::ListRequest {}, None)?).await?.into_inner().leases)
+    }
+
     /// The leases whose ids begin with `prefix`.
     pub async fn leases(&self, prefix: &str) -> Result<Vec<Lease>> {
-        let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
-        let all = client.list(in_namespace(leases::ListRequest {}, None)?).await?.into_inner().leases;
+        let all = self.all_leases().await?;
         Ok(all.into_iter().filter(|lease| lease.id.starts_with(prefix)).map(|lease| Lease(lease.id)).collect())
+    }
+
+    /// The leases that expire, each with the Unix time of its creation. Calls take such a lease for their own duration.
+    pub async fn temporary_leases(&self) -> Result<Vec<(Lease, i64)>> {
+        let temporary = self.all_leases().await?.into_iter().filter(|lease| lease.labels.contains_key(EXPIRY_LABEL));
+        Ok(temporary.filter_map(|lease| Some((Lease(lease.id), lease.created_at?.seconds))).collect())
     }
 
     pub async fn leased(&self, lease: &Lease) -> Result<LeasedContent> {
@@ -113,6 +137,30 @@ impl Containerd {
             Ok(answer) => Ok(Some(answer.into_inner().info.unwrap_or_default().labels)),
             Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
             Err(status) => Err(status.into()),
+        }
+    }
+
+    /// The digests of all blobs that containerd has a record of.
+    pub async fn blobs(&self) -> Result<Vec<String>> {
+        let mut client = content::content_client::ContentClient::new(self.channel.clone());
+        let pages = client.list(in_namespace(content::ListContentRequest {}, None)?).await?.into_inner();
+        let all: Vec<content::Info> = pages.map_ok(|page| page.info).try_concat().await?;
+        Ok(all.into_iter().map(|info| info.digest).collect())
+    }
+
+    /// Removes the record of a blob if containerd itself cannot find its file, and returns whether it did.
+    pub async fn forget_blob_if_lost(&self, digest: &str) -> Result<bool> {
+        let mut client = content::content_client::ContentClient::new(self.channel.clone());
+        let request = in_namespace(content::ReadContentRequest { digest: digest.to_owned() }, None)?;
+        let first_bytes = async { client.read(request).await?.into_inner().message().await };
+        match first_bytes.await {
+            Ok(_) => return Ok(false),
+            Err(status) if status.code() == tonic::Code::NotFound => {}
+            Err(status) => return Err(status.into()),
+        }
+        match client.delete(in_namespace(content::DeleteContentRequest { digest: digest.to_owned() }, None)?).await {
+            Err(status) if status.code() != tonic::Code::NotFound => Err(status.into()),
+            _ => Ok(true),
         }
     }
 

@@ -65,6 +65,12 @@ impl Containerd {
         let events = subscribe(self.channel.clone(), &["/images/create", "/images/update", "/images/delete"]).await?;
         Ok(events.map_ok(drop).map_err(Into::into).boxed())
     }
+
+    /// Has an item whenever a layer may have been unpacked.
+    pub async fn layer_events(&self) -> Result<stream::BoxStream<'static, Result<()>>> {
+        let events = subscribe(self.channel.clone(), &["/snapshot/commit"]).await?;
+        Ok(events.map_ok(drop).map_err(Into::into).boxed())
+    }
 }
 
 pub(crate) async fn from_containerd(channel: Channel) -> Result<EventStream> {

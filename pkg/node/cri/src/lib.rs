@@ -15,6 +15,7 @@ pub mod metrics;
 pub mod sandbox_process;
 mod service;
 pub mod setup;
+pub mod snapshots;
 
 pub use client::RemoteRuntime;
 pub use error::Error;
@@ -40,5 +41,8 @@ mod containerd_proto {
     }
     pub mod leases {
         include!("generated/containerd.services.leases.v1.rs");
+    }
+    pub mod snapshots {
+        include!("generated/containerd.services.snapshots.v1.rs");
     }
 }

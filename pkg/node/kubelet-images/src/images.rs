@@ -6,8 +6,8 @@
 
 mod credentials;
 mod docker_config;
-mod flush;
 mod node_images;
+mod power_cuts;
 mod progress;
 mod providers;
 mod pulls;
@@ -98,8 +98,6 @@ pub struct ImageManager {
     restoring: tokio::sync::Mutex<()>,
     /// Whether each image came from a registry, by its id.
     origins: Mutex<HashMap<String, bool>>,
-    /// Whether each image's files are on the disk, by its id. Locked during the sync.
-    flushed: Mutex<HashMap<String, Arc<tokio::sync::Mutex<bool>>>>,
     /// Signals that the runtime may have other images than before.
     changes: watch::Sender<()>,
     pulled: Notify,
@@ -131,7 +129,6 @@ impl ImageManager {
             fetching: tokio::sync::Mutex::default(),
             restoring: tokio::sync::Mutex::default(),
             origins: Mutex::default(),
-            flushed: Mutex::default(),
             changes: watch::Sender::default(),
             pulled: Notify::new(),
         })
@@ -148,7 +145,6 @@ impl ImageManager {
 
     /// Removes an image from the node.
     pub async fn remove(&self, id: &str) -> Result<(), cri::Error> {
-        self.flushed.lock().remove(id);
         self.service.remove_image(id).await.inspect(|()| self.records.removed(id))
     }
 

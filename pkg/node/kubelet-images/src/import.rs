@@ -22,6 +22,7 @@ use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 pub use self::directory::imported;
+use crate::layers::LayerStore;
 use crate::names::alias;
 use crate::pause;
 
@@ -58,6 +59,7 @@ pub(crate) struct ImageBlob {
 /// Writes the blobs, leaves first, and then the image names.
 async fn write(
     containerd: &Containerd,
+    images: &dyn ImageService,
     parts: Vec<ImageBlob>,
     names: &[(String, Descriptor)],
     pinned: bool,
@@ -66,7 +68,7 @@ async fn write(
     let expires = apimachinery::time::format(expires);
     let id = format!("coracle-import-{:016x}", rand::random::<u64>());
     let lease = containerd.begin_lease(&id, &expires).await?;
-    let outcome = write_leased(containerd, &lease, parts, names, pinned).await;
+    let outcome = write_leased(containerd, images, &lease, parts, names, pinned).await;
     if let Err(error) = containerd.end_lease(lease).await {
         tracing::debug!(%error, "cannot delete lease; it will expire");
     }
@@ -75,6 +77,7 @@ async fn write(
 
 async fn write_leased(
     containerd: &Containerd,
+    images: &dyn ImageService,
     lease: &Lease,
     parts: Vec<ImageBlob>,
     names: &[(String, Descriptor)],
@@ -82,6 +85,9 @@ async fn write_leased(
 ) -> Result<(), Error> {
     for part in parts {
         containerd.write_blob(lease, &part.digest, part.source, part.references).await?;
+    }
+    if let Some(store) = LayerStore::of(containerd, images).await? {
+        store.sync_blobs().await.map_err(io_error("syncing the image's files"))?;
     }
     for (name, target) in names {
         containerd.put_image(name, target, cri_image_labels(pinned)).await?;
@@ -131,7 +137,7 @@ pub async fn pause(
         let manifest =
             ImageBlob { digest: image.manifest.digest, source: BlobSource::memory(image.manifest.data), references };
         let parts = vec![leaf(image.layer), leaf(image.config), manifest];
-        write(containerd, parts, &names, true).await?;
+        write(containerd, images, parts, &names, true).await?;
     }
     wait_visible(images, pause::IMAGE).await;
     Ok(())
@@ -172,7 +178,7 @@ pub(crate) async fn add(
     parts: Vec<ImageBlob>,
     names: &[(String, Descriptor)],
 ) -> Result<(), Error> {
-    write(containerd, parts, names, false).await?;
+    write(containerd, images, parts, names, false).await?;
     for (name, target) in names {
         wait_visible(images, name).await;
         add_other_names(containerd, images, name, target).await?;

@@ -5,6 +5,7 @@
 pub mod containerd;
 pub mod images;
 pub mod import;
+pub mod layers;
 pub mod names;
 pub mod needed;
 pub mod pause;

@@ -141,11 +141,7 @@ pub async fn image_fs(kubelet: &Arc<Kubelet>) -> Result<Option<FileSystem>, cri:
 
 /// The directory with the images, if the runtime reports it.
 pub async fn image_directory(kubelet: &Kubelet) -> Result<Option<PathBuf>, cri::Error> {
-    let ask = async {
-        let infos = kubelet.images.service().image_fs_info().await?;
-        Ok(infos.into_iter().find_map(|i| i.fs_id).map(|f| f.mountpoint).filter(|m| !m.is_empty()).map(PathBuf::from))
-    };
-    kubelet.answers.image_directory.get(ask).await
+    kubelet.answers.image_directory.get(kubelet_images::layers::directory(&**kubelet.images.service())).await
 }
 
 /// Collects garbage periodically until shutdown.

@@ -143,7 +143,7 @@ async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error>
         tracing::warn!(%error, ?version, "cannot create cgroups for pods; pod-level limits are not enforced");
     }
     server::start(&kubelet).await?;
-    kubelet.images.prepare().await?;
+    kubelet.images.prepare(&*kubelet.runtime, &kubelet.machine.boot_id).await?;
     if let Some(permits) = &kubelet.permits {
         permits.resume().await;
     }
@@ -330,7 +330,9 @@ async fn follow_clock(kubelet: Arc<kubelet::Kubelet>) {
 
 /// Imports image archives in the background; pods that need an image wait for it.
 fn start_imports(kubelet: &Arc<kubelet::Kubelet>) {
-    start_loop("kubelet-images", kubelet, |kubelet| async move { kubelet.images.follow_runtime().await });
+    start_loop("kubelet-images", kubelet, |kubelet| async move {
+        kubelet.images.follow_runtime(&kubelet.machine.boot_id).await;
+    });
     let Some(directory) = kubelet.config.images_dir.clone() else {
         return;
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use component_base::task;
 use cri::containerd::Containerd;
-use cri::v1;
+use cri::{RuntimeService, v1};
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use kubelet_base::backoff::KeyedBackoff;
@@ -24,8 +24,8 @@ use crate::{import, pause};
 const RECHECKS: [Duration; 4] =
     [Duration::from_millis(100), Duration::from_millis(400), Duration::from_secs(2), Duration::from_secs(8)];
 const RESUBSCRIBE: Duration = Duration::from_secs(1);
-const EVENTS_AT_ONCE: usize = 256;
-const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const EVENTS_AT_ONCE: usize = 256;
+pub(super) const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(120);
 /// containerd gives this label to the blobs that it pulls, with the registry at its end.
 const SOURCE_LABEL: &str = "containerd.io/distribution.source.";
 
@@ -39,7 +39,8 @@ pub enum SandboxImageError {
 
 impl ImageManager {
     /// Prepares the runtime, before the first pod starts.
-    pub async fn prepare(&self) -> Result<(), import::Error> {
+    pub async fn prepare(&self, runtime: &dyn RuntimeService, boot_id: &str) -> Result<(), import::Error> {
+        self.recover_from_power_cut(runtime, boot_id).await;
         if let Some(containerd) = &self.sources.containerd
             && let Ok(Err(error)) = timeout(CONTAINERD_TIMEOUT, PullLease::adopt_all(containerd)).await
         {
@@ -75,14 +76,14 @@ impl ImageManager {
         Ok(())
     }
 
-    /// Wakes the pods whose images arrive, by whatever program, and restores the pause image. Never ends.
-    pub async fn follow_runtime(&self) {
-        while let Some(containerd) = &self.sources.containerd {
-            match self.follow_events(containerd).await {
-                Err(cri::Error::Unimplemented(_)) => break,
-                ended => tracing::debug!(?ended, "the events of images have ended; subscribing again"),
-            }
-            sleep(RESUBSCRIBE).await;
+    /// Wakes the pods whose images arrive, by whatever program, restores the pause image, and brings new layers to the disk.
+    /// Never ends.
+    pub async fn follow_runtime(&self, boot_id: &str) {
+        if let Some(containerd) = &self.sources.containerd {
+            tokio::join!(
+                stay_subscribed(|| self.follow_events(containerd)),
+                stay_subscribed(|| self.sync_new_layers(containerd, boot_id))
+            );
         }
         std::future::pending().await
     }
@@ -157,5 +158,16 @@ impl ImageManager {
         };
         let labels = containerd.blob_labels(&target.digest).await?;
         Ok(labels.is_none_or(|labels| labels.keys().any(|key| key.starts_with(SOURCE_LABEL))))
+    }
+}
+
+/// Ends only if the runtime has no such events.
+async fn stay_subscribed<F: Future<Output = Result<(), cri::Error>>>(follow: impl Fn() -> F) {
+    loop {
+        match follow().await {
+            Err(cri::Error::Unimplemented(_)) => return,
+            ended => tracing::debug!(?ended, "the events of images have ended; subscribing again"),
+        }
+        sleep(RESUBSCRIBE).await;
     }
 }

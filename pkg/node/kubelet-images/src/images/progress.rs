@@ -7,11 +7,11 @@ use std::fmt;
 use std::time::Duration;
 
 use component_base::task;
-use cri::containerd::{Containerd, Descriptor, Lease};
+use cri::containerd::{CONFIG_REFERENCE, Containerd, Descriptor, Lease};
 use kubelet_base::backoff::go_duration;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::import::oci::{CONFIG_REFERENCE, descriptor, list};
+use crate::import::oci::{descriptor, list};
 use crate::peers::tree;
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(4);

@@ -9,6 +9,7 @@ use kubelet_base::checkpoint::{self, Checkpoint};
 use super::directory::{edit_record, file_with, imported};
 use super::{Error, Progress, add_archive, read_archive};
 use crate::containerd::ContainerdOptions;
+use crate::layers::LayerStore;
 use crate::needed::NeededImages;
 
 #[derive(Debug, thiserror::Error)]
@@ -69,9 +70,19 @@ impl NodeImageStore {
         match &tags[..] {
             [tag] if image.repo_tags.len() > 1 => self.runtime.containerd().delete_image_name(tag).await?,
             _ if self.used().await?.contains(&image) => return Err(RemoveError::InUse(name.to_owned())),
-            _ => self.runtime.remove_image(&image.id).await?,
+            _ => self.remove_with_layers(&image).await?,
         }
         Ok(edit_record(&self.root_dir, |all| all.retain(|known| !tags.contains(known)))?)
+    }
+
+    /// People remove an image because it is broken, so the next pull must not find its layers unpacked. Leases and other
+    /// images would keep them. Layers that a container uses stay.
+    async fn remove_with_layers(&self, image: &v1::Image) -> Result<(), cri::Error> {
+        let containerd = self.runtime.containerd();
+        if let Some(store) = LayerStore::of(&containerd, &self.runtime).await? {
+            store.discard_layers_of(image).await?;
+        }
+        self.runtime.remove_image(&image.id).await
     }
 
     /// Takes these names from their images, so that the next pod pulls them. Containers keep running.

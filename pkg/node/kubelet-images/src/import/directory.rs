@@ -11,6 +11,7 @@ use apimachinery::image::stored_name;
 use apimachinery::json;
 use apimachinery::text::{SettingsError, read_settings};
 use component_base::durable;
+use component_base::task::spawn_blocking;
 use component_base::watcher::PathWatcher;
 use cri::ImageService;
 use cri::containerd::Containerd;
@@ -131,8 +132,11 @@ async fn import_all(
             Err(error) => tracing::error!(path = %path.display(), %error, "skipping archive that cannot be imported"),
         }
     }
-    if let Ok(text) = serde_json::to_vec(&known) {
-        let _ = fs::write(records, text);
+    if known != read(&records)
+        && let Ok(text) = serde_json::to_vec(&known)
+        && let Ok(Err(error)) = spawn_blocking(move || durable::write_private(&records, &text)).await
+    {
+        warn_once!((), error, "cannot record the imported archives, so the next start imports them again");
     }
     known.into_iter().filter(|(path, _)| is_list(path)).flat_map(|(_, record)| record.names).collect()
 }

@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::image::full_name;
 use apimachinery::json;
-use cri::containerd::Descriptor;
+use cri::containerd::{CONFIG_REFERENCE, Descriptor, LAYER_REFERENCE, MANIFEST_REFERENCE};
 use serde_json::Value;
 
 use super::archive::{Archive, ArchiveContents};
 use super::{Error, ImageBlob};
 
-/// The label by which a manifest refers to its config.
-pub const CONFIG_REFERENCE: &str = "containerd.io/gc.ref.content.config";
 const DEPTH_MAX: usize = 4;
 
 pub fn read(archive: &Archive) -> Result<ArchiveContents, Error> {
@@ -101,7 +99,7 @@ fn walk(
             // An archive for one platform may still contain the index of all platforms.
             if archive.has(&path_of(&child.digest)) {
                 walk(archive, &child, seen, parts, depth + 1)?;
-                references.insert(format!("containerd.io/gc.ref.content.m.{at}"), child.digest);
+                references.insert(format!("{MANIFEST_REFERENCE}{at}"), child.digest);
             }
         }
         if let Some(config) = document.get("config") {
@@ -120,7 +118,7 @@ fn walk(
 
 /// The labels that tell containerd's garbage collector what a manifest refers to.
 pub fn manifest_references(config: &str, layers: &[String]) -> BTreeMap<String, String> {
-    let layers = layers.iter().enumerate().map(|(at, l)| (format!("containerd.io/gc.ref.content.l.{at}"), l.clone()));
+    let layers = layers.iter().enumerate().map(|(at, l)| (format!("{LAYER_REFERENCE}{at}"), l.clone()));
     let config = (CONFIG_REFERENCE.to_owned(), config.to_owned());
     std::iter::once(config).chain(layers).collect()
 }

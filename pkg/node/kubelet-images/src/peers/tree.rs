@@ -5,7 +5,7 @@ use std::io;
 
 use apimachinery::json;
 use cri::bytes_source::Chunks;
-use cri::containerd::Descriptor;
+use cri::containerd::{Descriptor, MANIFEST_REFERENCE};
 use futures::TryStreamExt as _;
 use serde_json::Value;
 
@@ -57,7 +57,7 @@ where
     for (at, entry) in variants {
         let child = descriptor(entry)?;
         if let Some((bytes, manifest)) = read(open(child.digest.clone()).await?, &child).await? {
-            references.insert(format!("containerd.io/gc.ref.content.m.{at}"), child.digest.clone());
+            references.insert(format!("{MANIFEST_REFERENCE}{at}"), child.digest.clone());
             all.extend(of_manifest(child, bytes, &manifest)?);
         }
     }

@@ -7,11 +7,9 @@ use std::time::Duration;
 use client::EventType::{Normal, Warning};
 use component_base::task;
 use cri::v1;
-use futures::future::OptionFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
 use kubelet_base::backoff::go_duration;
-use kubelet_base::checkpoint::Checkpoint;
 use kubelet_base::names::reason;
 use kubelet_base::objects::PodObjects;
 use kubelet_base::pod::PodExt as _;
@@ -106,8 +104,10 @@ impl ContainerStarter<'_> {
         let restart_count = config.metadata.as_ref().map_or(0, |m| m.attempt);
         let id = self.create(container, config).await?;
         self.kubelet.pleg.remember(&id, self.pod.uid());
-        // A failing or slow disk does not keep a pod from starting.
-        let _ = tokio::time::timeout(FLUSH_WAIT_MAX, self.flush(&image)).await;
+        // With its checkpoint on the disk, the pod returns after a power cut. A failing or slow disk does not keep it from starting.
+        if let Some(checkpoint) = &self.kubelet.checkpoint {
+            let _ = tokio::time::timeout(FLUSH_WAIT_MAX, checkpoint.flush()).await;
+        }
         // Only now: an attempt that fails earlier, as on a full disk, is no crash.
         if self.status.find(&container.name).is_some_and(|last| last.state == ContainerRunState::Exited) {
             self.kubelet.crash_backoff.next(&backoff_key(self.pod, container), Timestamp::now());
@@ -121,17 +121,6 @@ impl ContainerStarter<'_> {
         crate::logs::link_legacy(self.pod, &container.name, &id, restart_count);
         self.post_start(container, &id).await?;
         Ok(id)
-    }
-
-    /// Brings the pod's checkpoint and image to the disk, so that it returns after a power cut. Failures are logged.
-    async fn flush(&self, image: &v1::Image) {
-        let checkpoint = OptionFuture::from(self.kubelet.checkpoint.as_ref().map(Checkpoint::flush));
-        let image = async {
-            if let Ok(Some(directory)) = crate::gc::image_directory(self.kubelet).await {
-                self.kubelet.images.flush(&image.id, directory).await;
-            }
-        };
-        let _ = tokio::join!(checkpoint, image);
     }
 
     /// Starts a created container, also if the pod is deleted meanwhile: containerd reports a cancelled start as a
