@@ -73,7 +73,7 @@ pub fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result
     Ok(private)
 }
 
-/// The installation may have chosen crun, and the removal of another package may have taken it along.
+/// The installation of 0.5.0 may have chosen crun, and the removal of another package may have taken it along.
 fn default_runtime(flags: &config::images::ContainerdOptions) -> Option<String> {
     let is_only_preferred =
         flags.default_runtime.as_deref() == Some("crun") && !flags.given().contains(&"--default-runtime");

@@ -1,5 +1,5 @@
-//! Starts a sandbox as the node would, and connects to it. It has a containerd, directories, mounts and a network of its own,
-//! so it can run beside the node and leaves nothing behind.
+//! Starts a hardened pod as the node would, connects to it, and lets it send a signal. The trial has a containerd, directories,
+//! mounts and a network of its own, so it can run beside the node and leaves nothing behind.
 
 use std::ffi::OsString;
 use std::fs;
@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use component_base::Shutdown;
+use component_base::backoff::Backoff;
 use component_base::cleanup::{Unmount, remove_tree, unmount_below};
+use component_base::durable;
 use config::Command;
 use cri::{RemoteRuntime, RuntimeService as _, v1};
 use kubelet_images::containerd::{self, ContainerdOptions};
+use kubelet_images::{pause, signal_probe};
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use rustix::thread::UnshareFlags;
 use tokio::signal::unix::{SignalKind, signal};
@@ -26,6 +29,7 @@ const STATE: &str = "/run/containerd/trial";
 const POD_RANGE: &str = "10.42.0.0/24";
 const START_LIMIT: Duration = Duration::from_secs(120);
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const NOBODY: i64 = 65534;
 
 /// The process must have one thread.
 pub fn run(command: &[OsString]) -> anyhow::Result<()> {
@@ -95,7 +99,8 @@ fn try_with(options: &ContainerdOptions, scratch: &Path) -> anyhow::Result<()> {
         let shutdown = Shutdown::new();
         let outcome = async {
             let runtime = containerd::supervise(options, &shutdown).await?;
-            timeout(START_LIMIT, try_sandbox(&runtime, scratch)).await.context("the sandbox does not start")?
+            let trial = try_pod(&runtime, scratch, options.default_runtime.as_deref());
+            timeout(START_LIMIT, trial).await.context("the pod does not start")?
         };
         let outcome = outcome.await;
 
@@ -105,7 +110,7 @@ fn try_with(options: &ContainerdOptions, scratch: &Path) -> anyhow::Result<()> {
     })
 }
 
-async fn try_sandbox(runtime: &RemoteRuntime, scratch: &Path) -> anyhow::Result<()> {
+async fn try_pod(runtime: &RemoteRuntime, scratch: &Path, default_runtime: Option<&str>) -> anyhow::Result<()> {
     kubelet_images::import::pause(&runtime.containerd(), runtime, &tokio::sync::Mutex::default()).await?;
 
     let has_systemd = containerd::uses_systemd_cgroups();
@@ -126,9 +131,13 @@ async fn try_sandbox(runtime: &RemoteRuntime, scratch: &Path) -> anyhow::Result<
         }),
         ..Default::default()
     };
-    let id = runtime.run_pod_sandbox(config, "").await?;
+    let id = runtime.run_pod_sandbox(config.clone(), "").await?;
 
-    let outcome = reach(runtime, &id).await;
+    let outcome = async {
+        reach(runtime, &id).await?;
+        judge_signal(send_signal(runtime, &id, config).await?, default_runtime.unwrap_or("runc"))
+    };
+    let outcome = outcome.await;
     runtime.stop_pod_sandbox(&id).await?;
     runtime.remove_pod_sandbox(&id).await?;
     outcome
@@ -146,5 +155,82 @@ async fn reach(runtime: &RemoteRuntime, id: &str) -> anyhow::Result<()> {
         }
         Ok(_) => Ok(()),
         Err(_) => bail!("the sandbox does not answer"),
+    }
+}
+
+/// Returns the exit code of [`signal_probe`].
+async fn send_signal(runtime: &RemoteRuntime, sandbox: &str, config: v1::PodSandboxConfig) -> anyhow::Result<i32> {
+    let program = Path::new(STATE).join("signal-probe");
+    durable::write(&program, 0o755, &signal_probe::program())?;
+    let id = runtime.create_container(sandbox, hardened_container(&program), config).await?;
+    runtime.start_container(&id).await?;
+
+    let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
+    loop {
+        let status = runtime.container_status(&id).await?;
+        if status.state() == v1::ContainerState::ContainerExited {
+            return Ok(status.exit_code);
+        }
+        backoff.wait().await;
+    }
+}
+
+/// It meets the Pod Security Standard "restricted", and runs `program` in place of the pause image's own.
+fn hardened_container(program: &Path) -> v1::ContainerConfig {
+    let default_profile = v1::SecurityProfile {
+        profile_type: v1::security_profile::ProfileType::RuntimeDefault as i32,
+        ..Default::default()
+    };
+    let security = v1::LinuxContainerSecurityContext {
+        no_new_privs: true,
+        run_as_user: Some(v1::Int64Value { value: NOBODY }),
+        capabilities: Some(v1::Capability { drop_capabilities: vec!["ALL".to_owned()], ..Default::default() }),
+        seccomp: Some(default_profile),
+        ..Default::default()
+    };
+    let mount = v1::Mount {
+        container_path: "/pause".to_owned(),
+        host_path: program.display().to_string(),
+        selinux_relabel: true,
+        ..Default::default()
+    };
+    v1::ContainerConfig {
+        metadata: Some(v1::ContainerMetadata { name: "signal".to_owned(), attempt: 0 }),
+        image: Some(v1::ImageSpec { image: pause::IMAGE.to_owned(), ..Default::default() }),
+        mounts: vec![mount],
+        linux: Some(v1::LinuxContainerConfig { security_context: Some(security), ..Default::default() }),
+        ..Default::default()
+    }
+}
+
+fn judge_signal(exit_code: i32, runtime: &str) -> anyhow::Result<()> {
+    let error = std::io::Error::from_raw_os_error(exit_code);
+    match exit_code {
+        0 => Ok(()),
+        _ if error.kind() == ErrorKind::PermissionDenied => bail!(
+            "under {runtime}, a pod with allowPrivilegeEscalation: false cannot signal its own processes; {}",
+            if runtime == "runc" {
+                "look for denials of AppArmor or SELinux in dmesg"
+            } else {
+                "use default-runtime: runc"
+            }
+        ),
+        _ => bail!("under {runtime}, a hardened container has ended with the code {exit_code}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_signal_names_the_runtime_and_the_remedy() {
+        let verdict = |code, runtime| judge_signal(code, runtime).map_err(|error| error.to_string());
+        assert_eq!(verdict(0, "crun"), Ok(()));
+        assert!(
+            verdict(13, "crun").unwrap_err().ends_with("cannot signal its own processes; use default-runtime: runc")
+        );
+        assert!(verdict(13, "runc").unwrap_err().ends_with("in dmesg"));
+        assert!(verdict(139, "runc").unwrap_err().ends_with("the code 139"));
     }
 }

@@ -110,7 +110,7 @@ impl ContainerdOptions {
 
     /// The flags of this group that are given.
     pub fn given(&self) -> Vec<&'static str> {
-        // The installation sets this variable, and the user may name another containerd afterwards. clap cannot tell
+        // The installation of 0.5.0 sets this variable, and the user may name another containerd afterwards. clap cannot tell
         // the source of the value, because a server parses its options again with all of them as flags.
         let preferred = std::env::var("CORACLE_DEFAULT_RUNTIME").ok();
         let all = [

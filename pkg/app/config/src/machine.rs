@@ -77,7 +77,7 @@ pub enum InstallerCommand {
         #[arg(last = true)]
         arguments: Vec<String>,
     },
-    /// Start a sandbox with a containerd of its own, and connect to it
+    /// Try a hardened pod with a containerd of its own
     TrySandbox {
         /// server or agent with flags
         #[arg(last = true)]

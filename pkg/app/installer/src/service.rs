@@ -16,6 +16,7 @@ use crate::{ETC_DIR, remove_file, run};
 /// OpenRC does not wait for a service, so its script names this socket for the message that systemd would get.
 const NOTIFY_SOCKET: &str = "/run/coracle-notify";
 const LOOK_AT_LOG_EVERY: Duration = Duration::from_millis(500);
+const END_OF_LOG_BYTES: u64 = 8 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -142,16 +143,28 @@ impl Service {
     /// Returns when it is ready. A server waits for the others of its cluster without a limit.
     pub fn restart(self) -> anyhow::Result<()> {
         let outcome = match self.manager {
-            ServiceManager::Systemd => systemctl(&["restart", &self.unit()]).map_err(|error| {
-                let log = answer("journalctl", &[&format!("--unit={}", self.unit()), "--lines=20", "--output=cat"]);
-                last_error(&log.unwrap_or_default()).map_or(error, |cause| anyhow!("{cause}"))
-            }),
+            ServiceManager::Systemd => systemctl(&["restart", &self.unit()])
+                .map_err(|error| last_error(&self.end_of_log()).map_or(error, |cause| anyhow!("{cause}"))),
             ServiceManager::OpenRc => {
                 let outcome = self.restart_under_openrc();
                 remove_file(NOTIFY_SOCKET.as_ref()).and(outcome)
             }
         };
         outcome.with_context(|| format!("{} did not start", self.name()))
+    }
+
+    /// The last lines of its log, or nothing if that cannot be read.
+    pub fn end_of_log(self) -> String {
+        let text = match self.manager {
+            ServiceManager::Systemd => {
+                answer("journalctl", &[&format!("--unit={}", self.unit()), "--lines=20", "--output=cat"])
+            }
+            ServiceManager::OpenRc => {
+                let length = self.log_file().metadata().map_or(0, |file| file.len());
+                self.log_after(length.saturating_sub(END_OF_LOG_BYTES)).ok()
+            }
+        };
+        text.unwrap_or_default()
     }
 
     fn restart_under_openrc(self) -> anyhow::Result<()> {

@@ -11,3 +11,4 @@ pub mod needed;
 pub mod pause;
 pub mod peers;
 pub mod registries;
+pub mod signal_probe;

@@ -71,9 +71,13 @@ const HEADERS: u64 = 64 + 2 * 56;
 
 /// The static ELF executable for this machine's architecture.
 pub fn program() -> Vec<u8> {
+    for_this_machine(&X86_64, &AARCH64)
+}
+
+pub(crate) fn for_this_machine(x86_64: &[u8], aarch64: &[u32]) -> Vec<u8> {
     match std::env::consts::ARCH {
-        "aarch64" => elf(183, &AARCH64.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>()),
-        _ => elf(62, &X86_64),
+        "aarch64" => elf(183, &aarch64.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>()),
+        _ => elf(62, x86_64),
     }
 }
 

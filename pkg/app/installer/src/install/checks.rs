@@ -9,13 +9,15 @@ use config::invocation::ServiceInvocation;
 use config::{files, unit};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
+use super::archive::Archive;
 use super::definition::ServiceDefinition;
 use super::{Installation, bundle, say};
 use crate::killall::processes::Process;
-use crate::service::{Service, ServiceManager};
+use crate::service::{Role, Service, ServiceManager};
 use crate::{is_from_debian_package, require_root};
 
-const DEFAULT_RUNTIME: &str = "CORACLE_DEFAULT_RUNTIME";
+/// The words of clap for a flag that it does not know.
+const UNKNOWN_FLAG: &str = "unexpected argument";
 
 pub fn machine(service: Service, has_manager: bool) -> anyhow::Result<()> {
     let (role, other) = (service.role.as_str(), Service { role: service.role.other(), ..service });
@@ -46,6 +48,19 @@ pub fn machine(service: Service, has_manager: bool) -> anyhow::Result<()> {
         bail!("process {stray} runs coracle, but not as the service {}: stop it first", service.name());
     }
     Ok(())
+}
+
+/// Unlike a missing file, an unknown argument is an error even if the service is not started.
+pub fn arguments(archive: &Archive, role: Role, flags: &[String]) -> anyhow::Result<()> {
+    if flags.is_empty() || !archive.has_command("check-start") {
+        return Ok(());
+    }
+
+    let arguments = [role.as_str().to_owned()].into_iter().chain(flags.iter().cloned()).collect();
+    match ServiceInvocation::here(arguments)?.check_with(&archive.program(), &["check-start"]) {
+        Err(problem) if problem.to_string().contains(UNKNOWN_FLAG) => bail!("nothing is changed: {problem}"),
+        _ => Ok(()),
+    }
 }
 
 /// The directory may be missing.
@@ -150,7 +165,7 @@ impl FutureService {
         let has_runtime = self.has_node() && self.setting("container-runtime-endpoint").is_none();
         match program {
             "nft" => self.has_node(),
-            "crun" => has_runtime && self.setting("default-runtime").map_or(self.is_new, |name| name == "crun"),
+            "crun" => has_runtime && self.setting("default-runtime") == Some("crun"),
             _ => has_runtime,
         }
     }
@@ -183,8 +198,7 @@ impl FutureService {
                 invocation.environment.entry("PATH".to_owned()).or_insert(path);
 
                 if let Err(problem) = invocation.check_with(&installation.archive.program(), &["check-start"]) {
-                    let is_about_flags =
-                        definition.has_earlier_flags && format!("{problem}").contains("unexpected argument");
+                    let is_about_flags = definition.has_earlier_flags && format!("{problem}").contains(UNKNOWN_FLAG);
                     let way_out =
                         if is_about_flags { " (INSTALL_CORACLE_KEEP_FLAGS=0 forgets the earlier flags)" } else { "" };
                     refuse(installation, &format!("{problem:#}{way_out}"))?;
@@ -218,31 +232,14 @@ impl FutureService {
         }
     }
 
-    /// Starts a sandbox on a new node, and chooses crun if that works with it: it needs half of runc's time for an exec probe.
-    /// Returns why no pod can start.
-    pub fn try_pods(&self, installation: &Installation, definition: &mut ServiceDefinition) -> Option<String> {
-        let invocation = self.invocation.as_ref().ok().filter(|_| self.is_new && self.needs("containerd"))?;
-        if !installation.archive.has_command("installer") {
-            return None;
-        }
-        let try_sandbox = |invocation: &ServiceInvocation| {
-            invocation.check_with(&installation.program(), &["installer", "try-sandbox"])
-        };
-
-        let has_crun =
-            programs::is_installed("crun") || programs::bundle_beside(&installation.bin_dir).join("bin/crun").exists();
-        if has_crun
-            && self.setting("default-runtime").is_none()
-            && !installation.variables.contains_key(DEFAULT_RUNTIME)
-        {
-            let mut with_crun = invocation.clone();
-            with_crun.environment.insert(DEFAULT_RUNTIME.to_owned(), "crun".to_owned());
-            if try_sandbox(&with_crun).is_ok() {
-                definition.add_variable(DEFAULT_RUNTIME, "crun");
-                return None;
+    /// Runs a hardened pod with the installed program. It passes if the settings or the version allow no trial.
+    pub fn try_pod(&self, installation: &Installation) -> anyhow::Result<()> {
+        match &self.invocation {
+            Ok(invocation) if installation.archive.has_command("installer") => {
+                invocation.check_with(&installation.program(), &["installer", "try-sandbox"])
             }
+            _ => Ok(()),
         }
-        try_sandbox(invocation).err().map(|problem| format!("{problem:#}"))
     }
 }
 

@@ -37,13 +37,15 @@ impl GivenSettings {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ServiceDefinition {
     pub bin_dir: Option<PathBuf>,
     /// With their quotation marks, so that an administrator's edits stay as they are.
     flags: Vec<String>,
     /// The lines of the environment file.
     variables: Vec<String>,
+    /// The names of the settings that this run gives.
+    given: BTreeSet<String>,
     pub has_earlier_flags: bool,
     pub names_data_dir: bool,
 }
@@ -74,34 +76,45 @@ impl ServiceDefinition {
 
     /// Earlier settings stay, unless the same one is given. An empty variable removes its setting.
     pub fn changed(mut self, manager: ServiceManager, given: &GivenSettings, keeps_flags: bool) -> Self {
-        let names = given.names();
-        let stays = |word: &str| {
-            let name = setting_of(word);
-            !names.contains(&name) && !FOR_ONE_START.contains(&name.as_str())
-        };
-
-        // A value follows the fate of the flag before it.
-        let mut is_kept = keeps_flags;
-        self.flags.retain(|word| {
-            if is_flag(word.trim_start_matches(['"', '\''])) {
-                is_kept = keeps_flags && stays(word);
-            }
-            is_kept
-        });
+        self.given = given.names();
+        if !keeps_flags {
+            self.flags.clear();
+        }
+        for name in given.names().iter().map(String::as_str).chain(FOR_ONE_START) {
+            self = self.without(name);
+        }
         self.has_earlier_flags = !self.flags.is_empty();
         self.flags.extend(given.flags.iter().map(|flag| quoted(manager, flag)));
 
-        self.variables.retain(|line| stays(line));
-        for (name, value) in given.variables.iter().filter(|(_, value)| !value.is_empty()) {
-            self.add_variable(name, value);
-        }
+        let variables = given.variables.iter().filter(|(_, value)| !value.is_empty());
+        self.variables.extend(variables.map(|(name, value)| format!("{name}={value}")));
         self.names_data_dir = given.flags.iter().any(|flag| is_flag(flag) && setting_of(flag) == "data-dir")
             || given.variables.get("CORACLE_DATA_DIR").is_some_and(|value| !value.is_empty());
         self
     }
 
-    pub fn add_variable(&mut self, name: &str, value: &str) {
-        self.variables.push(format!("{name}={value}"));
+    /// Removes the flags and variables of a setting.
+    pub fn without(mut self, setting: &str) -> Self {
+        // A value follows the fate of the flag before it.
+        let mut is_kept = true;
+        self.flags.retain(|word| {
+            if is_flag(word.trim_start_matches(['"', '\''])) {
+                is_kept = setting_of(word) != setting;
+            }
+            is_kept
+        });
+        self.variables.retain(|line| setting_of(line) != setting);
+        self
+    }
+
+    pub fn with_flag(mut self, manager: ServiceManager, flag: &str) -> Self {
+        self.flags.push(quoted(manager, flag));
+        self
+    }
+
+    /// Whether this run of the installation names the setting.
+    pub fn gives(&self, setting: &str) -> bool {
+        self.given.contains(setting)
     }
 
     pub fn environment_text(&self) -> String {
@@ -237,6 +250,15 @@ mod tests {
         let edited = Installed(ServiceManager::Systemd, unit.to_owned(), String::new());
         let upgraded = edited.change(&[("CORACLE_NODE_NAME", "new")], &[], true);
         assert_eq!(upgraded.1, "[Service]\nExecStart=/opt/coracle server '--tls-san' 'a b' --selinux\n");
+    }
+
+    #[test]
+    fn a_setting_leaves_as_a_flag_and_as_a_variable() {
+        let unit = "ExecStart=/opt/coracle server --default-runtime crun --selinux\n".to_owned();
+        let installed =
+            Installed(ServiceManager::Systemd, unit, "CORACLE_DEFAULT_RUNTIME=crun\nCORACLE_URL=u\n".to_owned());
+        let rest = installed.definition().without("default-runtime");
+        assert_eq!([rest.flags.join(" "), rest.environment_text()], ["--selinux", "CORACLE_URL=u\n"]);
     }
 
     #[test]

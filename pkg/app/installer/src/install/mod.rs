@@ -6,6 +6,7 @@ pub(crate) mod bundle;
 mod checks;
 mod definition;
 mod packages;
+mod runtime;
 mod start;
 
 use std::collections::BTreeMap;
@@ -75,6 +76,7 @@ pub fn run(archive_dir: &Path, arguments: &[String]) -> anyhow::Result<()> {
 
     let installed = Version::of(&below(root.as_deref(), &bin_dir.join("coracle"))).ok();
     let archive = Archive::open(archive_dir)?;
+    checks::arguments(&archive, role, &flags)?;
     Installation { variables, root, service, archive, bin_dir, installed }.carry_out(definition)
 }
 
@@ -133,11 +135,11 @@ impl Installation {
 
         self.put_programs(&bundled)?;
         fs::create_dir_all(ETC_DIR).context(ETC_DIR)?;
-        let pod_problem = future.try_pods(self, &mut definition);
+        let pod_problem = runtime::try_pods(self, &future, &mut definition)?;
         self.put_service(&definition)?;
         start::service(self, &future)?;
         if let Some(problem) = pod_problem {
-            say(&format!("no pod can start here, as `coracle check-config` shows too: {problem}"));
+            say(&format!("pods do not work here, as `coracle check-config` shows too: {problem}"));
         }
         Ok(())
     }
@@ -159,7 +161,9 @@ impl Installation {
         let earlier = programs::bundle_beside(&self.bin_dir).join("bin");
         let is_wanted = |name: &str| {
             let is_lacking = !programs::is_installed(name) || name == "nft" && host::versions::old_nft().is_some();
-            earlier.join(name).exists() || is_lacking && (name == "kubectl" || future.needs(name))
+            // With crun, a new node offers the RuntimeClass of that name.
+            let is_offered = name == "kubectl" || name == "crun" && future.is_new && future.needs("runc");
+            earlier.join(name).exists() || is_lacking && (is_offered || future.needs(name))
         };
         bundle::chosen(&self.archive, &is_wanted)
     }

@@ -30,8 +30,7 @@ pub fn install_missing(installation: &Installation, future: &FutureService, bund
     let missing =
         || Vec::from_iter(PACKAGES.iter().filter(|(program, _)| is_missing(program)).map(|(_, package)| *package));
     let wanted = missing();
-    let lacks_named_crun = is_missing("crun") && future.setting("default-runtime").is_some();
-    if wanted.is_empty() && !lacks_named_crun || installation.has_option("SKIP_PACKAGES") {
+    if wanted.is_empty() && !is_missing("crun") || installation.has_option("SKIP_PACKAGES") {
         return Ok(());
     }
 

@@ -2,14 +2,18 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use cni::program::answer;
 
 use super::archive::Version;
 use super::checks::FutureService;
 use super::{Installation, advice, say};
-use crate::service::{Role, ServiceManager, systemctl};
+use crate::service::{Role, Service, ServiceManager, systemctl};
 use crate::{NETWORK_MANAGER_FILE, UNMANAGED};
+
+const REPORT_EVERY: Duration = Duration::from_secs(30);
 
 pub fn service(installation: &Installation, future: &FutureService) -> anyhow::Result<()> {
     let service = installation.service;
@@ -43,7 +47,7 @@ pub fn service(installation: &Installation, future: &FutureService) -> anyhow::R
     }
 
     say(&format!("starting {} and waiting until it is ready", service.name()));
-    if let Err(error) = service.restart() {
+    if let Err(error) = restart_and_report(service) {
         say(&format!(
             "{} is installed, and keeps trying. Run install.sh again with the right settings, or coracle-uninstall",
             service.name()
@@ -55,6 +59,28 @@ pub fn service(installation: &Installation, future: &FutureService) -> anyhow::R
         after_start_of_server(installation);
     }
     Ok(())
+}
+
+/// The wait has no limit, because a server waits for the others of its cluster. So it shows what the service is doing.
+fn restart_and_report(service: Service) -> anyhow::Result<()> {
+    let (waiting, ended) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            while ended.recv_timeout(REPORT_EVERY) == Err(RecvTimeoutError::Timeout) {
+                say(&format!("still waiting for {}{}", service.name(), last_words(&service.end_of_log())));
+            }
+        });
+        let outcome = service.restart();
+        drop(waiting);
+        outcome
+    })
+}
+
+fn last_words(log: &str) -> String {
+    log.lines()
+        .rfind(|line| !line.trim().is_empty())
+        .map(|line| format!("; its log ends with: {line}"))
+        .unwrap_or_default()
 }
 
 /// Whether this run replaces that version, or a later one, by an earlier one.
