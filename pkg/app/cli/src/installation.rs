@@ -22,16 +22,27 @@ pub fn run(command: InstallerCommand) -> anyhow::Result<()> {
     match command {
         InstallerCommand::Install { archive, arguments } => installer::install::run(&archive, &arguments),
         InstallerCommand::Killall { arguments } => {
+            let scope = parse_killall(&arguments).unwrap_or_else(|error| error.exit());
             require_root("coracle-killall")?;
-            let scope = match arguments.first().map(String::as_str) {
-                Some("--pods") => KillScope::Pods,
-                Some("--network") => KillScope::Network,
-                _ => KillScope::Everything,
-            };
             installer::killall::run(&NodeDirectories::find()?, scope)
         }
         InstallerCommand::Uninstall { bin_dir, arguments } => uninstall(&bin_dir, &arguments),
         InstallerCommand::TrySandbox { command } => crate::sandbox_trial::run(&command),
+    }
+}
+
+fn unknown_argument(argument: &str, known: &str) -> clap::Error {
+    clap::Error::raw(ErrorKind::UnknownArgument, format!("unknown argument {argument}: give {known}\n"))
+}
+
+fn parse_killall(arguments: &[String]) -> Result<KillScope, clap::Error> {
+    match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+        [] => Ok(KillScope::Everything),
+        ["--pods"] => Ok(KillScope::Pods),
+        ["--network"] => Ok(KillScope::Network),
+        ["--pods" | "--network", other, ..] | [other, ..] => {
+            Err(unknown_argument(other, "either --pods or --network, or nothing"))
+        }
     }
 }
 
@@ -43,12 +54,7 @@ fn parse_uninstall(arguments: &[String]) -> Result<(Option<DataFate>, bool), cla
             "--purge" | "--yes" | "-y" => fate = fate.or(Some(DataFate::Delete)),
             "--keep-data" => fate = Some(DataFate::Keep),
             "--dry-run" => is_dry = true,
-            // Earlier versions ignore all arguments, but a typing error must not delete what the user wants to keep.
-            other if ["-k", "--k", "keep", "--dr"].iter().any(|start| other.starts_with(start)) => {
-                let problem = format!("unknown argument {other}: give --keep-data, --dry-run or --purge\n");
-                return Err(clap::Error::raw(ErrorKind::UnknownArgument, problem));
-            }
-            _ => {}
+            other => return Err(unknown_argument(other, "--keep-data, --dry-run or --purge")),
         }
     }
     Ok((fate, is_dry))
@@ -104,10 +110,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_spelling_of_keep_deletes_the_data() {
-        let parse = |line: &str| parse_uninstall(&Vec::from_iter(line.split(' ').map(str::to_owned))).ok();
+    fn no_unknown_argument_deletes_the_data() {
+        let parse = |line: &str| parse_uninstall(&words(line)).ok();
         assert_eq!(parse("--keep-data --yes"), Some((Some(DataFate::Keep), false)));
-        assert_eq!(parse("-y --dry-run other"), Some((Some(DataFate::Delete), true)));
-        assert_eq!(["--keep", "keep-data", "-k", "--dryrun"].map(parse), [None; 4]);
+        assert_eq!(parse("-y --dry-run"), Some((Some(DataFate::Delete), true)));
+        for line in ["--keep", "keep-data", "-k", "--dryrun", "--version", "--no-purge", "-n", "--purge agent"] {
+            assert_eq!(parse(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn no_unknown_argument_stops_the_node() {
+        let parse = |line: &str| parse_killall(&words(line)).ok();
+        assert!(matches!(parse(""), Some(KillScope::Everything)));
+        assert!(matches!(parse("--network"), Some(KillScope::Network)));
+        for line in ["--dry-run", "pods", "--pods --network", "--network -n"] {
+            assert!(parse(line).is_none(), "{line}");
+        }
+    }
+
+    fn words(line: &str) -> Vec<String> {
+        line.split_whitespace().map(str::to_owned).collect()
     }
 }

@@ -4,6 +4,7 @@
 //! A step that cannot tell what it would remove stops. Start reading at [`install`].
 
 mod directories;
+mod firewall_files;
 pub mod install;
 pub mod killall;
 mod service;

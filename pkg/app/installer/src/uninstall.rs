@@ -13,12 +13,17 @@ use crate::directories::{NodeDirectories, mounts_inside, resolved};
 use crate::install::bundle;
 use crate::killall::{self, KillScope};
 use crate::service::{Role, Service, ServiceManager};
-use crate::{ETC_DIR, NETWORK_MANAGER_FILE, PROGRAMS, UNMANAGED, entries, is_from_debian_package, remove_file, tell};
+use crate::{
+    ETC_DIR, NETWORK_MANAGER_FILE, PROGRAMS, UNMANAGED, entries, firewall_files, is_from_debian_package, remove_file,
+    tell,
+};
 
 /// A disk that is mounted at one of these, or below the last, holds only Coracle's data.
 const OWN_DISKS: [&str; 7] =
     ["server", "server/db", "storage", "agent", "agent/kubelet", "agent/kubelet/pods", "agent/containerd"];
-const LOGIND_FILE: &str = "/etc/systemd/logind.conf.d/99-coracle.conf";
+const LOGIND_DIRECTORY: &str = "/etc/systemd/logind.conf.d";
+/// Versions up to 0.5.0 write the second.
+const LOGIND_FILES: [&str; 2] = ["zz-coracle.conf", "99-coracle.conf"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataFate {
@@ -59,9 +64,9 @@ pub fn run(directories: &NodeDirectories, fate: DataFate, bin_dir: &Path) -> any
 
     // While the service and its settings are there, a second attempt finds the same directories.
     if fate == DataFate::Delete {
-        remove_directory(&directories.data)?;
+        remove_directory(&directories.data, &[])?;
     }
-    remove_directory(&directories.run)?;
+    remove_directory(&directories.run, &[])?;
     remove_services(fate)?;
     remove_logs(&pods)?;
     remove_traces()?;
@@ -70,10 +75,19 @@ pub fn run(directories: &NodeDirectories, fate: DataFate, bin_dir: &Path) -> any
     if fate == DataFate::Keep {
         tell(&format!("The data stays in {data}, and the settings in {ETC_DIR}."));
     } else {
-        remove_directory(ETC_DIR.as_ref())?;
+        remove_settings()?;
         tell(&if has_data { format!("Removed the data in {data}.") } else { format!("There was no data in {data}.") });
     }
     remove_programs(bin_dir)
+}
+
+fn remove_settings() -> anyhow::Result<()> {
+    let kept = firewall_files::inside(&resolved(ETC_DIR.as_ref())?);
+    remove_directory(ETC_DIR.as_ref(), &kept)?;
+    for file in kept {
+        tell(&format!("{} stays, because the machine's firewall may load it.", file.display()));
+    }
+    Ok(())
 }
 
 /// Those that a node has put among the files of another containerd.
@@ -93,42 +107,46 @@ fn remove_plugin_files(listed: &str) -> anyhow::Result<()> {
 #[derive(Debug, PartialEq, Eq)]
 enum Removal {
     Whole,
-    /// It is a mount point, or has one inside.
+    /// It is a mount point, or has one or a kept file inside.
     Contents,
     /// It is somebody's mount.
     Nothing,
+    Kept,
 }
 
-fn removal_of(path: &Path, top: &Path, mounts: &[PathBuf]) -> Removal {
+fn removal_of(path: &Path, top: &Path, mounts: &[PathBuf], kept: &[PathBuf]) -> Removal {
     let part = path.strip_prefix(top).unwrap_or(path);
     let is_own_disk = OWN_DISKS.iter().any(|own| part == Path::new(own)) || part.starts_with("agent/containerd");
-    if mounts.iter().any(|mount| mount == path) && !is_own_disk {
+    if kept.iter().any(|file| file == path) {
+        Removal::Kept
+    } else if mounts.iter().any(|mount| mount == path) && !is_own_disk {
         Removal::Nothing
-    } else if path == top || mounts.iter().any(|mount| mount.starts_with(path)) {
+    } else if path == top || mounts.iter().chain(kept).any(|inner| inner.starts_with(path)) {
         Removal::Contents
     } else {
         Removal::Whole
     }
 }
 
-/// Also where it leads, if it is a link.
-fn remove_directory(directory: &Path) -> anyhow::Result<()> {
+/// Also where it leads, if it is a link. The `kept` files stay, and so does the way to them.
+fn remove_directory(directory: &Path, kept: &[PathBuf]) -> anyhow::Result<()> {
     let real = resolved(directory)?;
-    remove_around(&real, &real, &mounts_inside(&real)?)
+    remove_around(&real, &real, &mounts_inside(&real)?, kept)
         .with_context(|| format!("cannot remove everything in {}", directory.display()))?;
-    if directory.is_symlink() { remove_file(directory) } else { Ok(()) }
+    if directory.is_symlink() && kept.is_empty() { remove_file(directory) } else { Ok(()) }
 }
 
-fn remove_around(path: &Path, top: &Path, mounts: &[PathBuf]) -> anyhow::Result<()> {
-    match removal_of(path, top, mounts) {
+fn remove_around(path: &Path, top: &Path, mounts: &[PathBuf], kept: &[PathBuf]) -> anyhow::Result<()> {
+    match removal_of(path, top, mounts, kept) {
         Removal::Whole => remove_tree(path).with_context(|| path.display().to_string())?,
         Removal::Contents => {
             for entry in entries(path)? {
-                remove_around(&entry, top, mounts)?;
+                remove_around(&entry, top, mounts, kept)?;
             }
             let _ = fs::remove_dir(path);
         }
         Removal::Nothing => tell(&format!("{} stays, because it is mounted.", path.display())),
+        Removal::Kept => {}
     }
     Ok(())
 }
@@ -156,9 +174,9 @@ fn remove_services(fate: DataFate) -> anyhow::Result<()> {
         remove_file(&service.file())?;
     }
 
-    if Path::new(LOGIND_FILE).exists() {
-        remove_file(LOGIND_FILE.as_ref())?;
-        let _ = Path::new(LOGIND_FILE).parent().map(fs::remove_dir);
+    for file in LOGIND_FILES.map(|name| Path::new(LOGIND_DIRECTORY).join(name)).iter().filter(|file| file.exists()) {
+        remove_file(file)?;
+        let _ = fs::remove_dir(LOGIND_DIRECTORY);
         answer("systemctl", &["kill", "--signal=HUP", "systemd-logind.service"]);
     }
     if running == Some(ServiceManager::Systemd) {
@@ -246,8 +264,15 @@ mod tests {
             ("/d/storage/a/films", Removal::Nothing),
             ("/d/agent/containerd/x", Removal::Contents),
             ("/d/agent/images", Removal::Nothing),
+            ("/d/rules", Removal::Contents),
+            ("/d/rules/a.nft", Removal::Kept),
+            ("/d/rules/b", Removal::Whole),
         ] {
-            assert_eq!(removal_of(path.as_ref(), "/d".as_ref(), &mounts), expected, "{path}");
+            assert_eq!(
+                removal_of(path.as_ref(), "/d".as_ref(), &mounts, &["/d/rules/a.nft".into()]),
+                expected,
+                "{path}"
+            );
         }
     }
 
