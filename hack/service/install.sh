@@ -4,7 +4,7 @@
 # Missing programs, such as containerd, come from the full archive, or else from the machine's package manager.
 #
 # Usage: ./install.sh [server|agent] [FLAG…]
-#        curl -sfL URL/install.sh | sh -s - [server|agent] [FLAG…]
+#        curl -fsSL URL/latest/download/install.sh | sh -s - [server|agent] [FLAG…]
 #   An installed machine keeps its role. On a new one, the default is server, or agent if CORACLE_URL is set.
 #   The service starts with the flags; the configuration file /etc/coracle/config.yaml is the better place for them.
 #   Earlier flags and variables stay, unless this run gives the same setting. An empty variable removes its setting.
@@ -98,6 +98,15 @@ archive_ending() {
     case $(nft --version) in *" v0."* | *" v1.0.0 "*) echo -full ;; esac
 }
 
+# need PROGRAM PACKAGE: minimal systems lack even tar.
+need() {
+    ! has "$1" || return 0
+    for manager in 'apt-get install' 'dnf install' 'zypper install' 'pacman --sync' 'apk add'; do
+        ! has "${manager% *}" || die "$1 is missing, so nothing is changed: run \`$manager $2\`, and then this again"
+    done
+    die "$1 is missing, so nothing is changed: install $2, and then run this again"
+}
+
 download_and_install() {
     PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin
     adopt_variables_of_k3s
@@ -111,6 +120,11 @@ download_and_install() {
         aarch64 | arm64) name=coracle-$version-linux-arm64 ;;
         *) die "Coracle has no build for $(uname -m), only for x86_64 and aarch64" ;;
     esac
+    has wget || need curl curl
+    need tar tar
+    need gzip gzip
+    need sha256sum coreutils
+    [ -z "${INSTALL_CORACLE_EXEC:-}" ] || need xargs findutils
     sudo=
     [ "$(id -u)" = 0 ] || [ -n "${DESTDIR:-}" ] || {
         has sudo || die "run as root"
@@ -132,7 +146,9 @@ download_and_install() {
     rm "$scratch/$file"
 
     # As for k3s, this variable may have quotation marks. xargs reads them, and runs nothing of the text.
-    words=$(printf '%s\n' "${INSTALL_CORACLE_EXEC:-}" | xargs printf '%s\n') || die "INSTALL_CORACLE_EXEC has an open quotation mark"
+    words=
+    [ -z "${INSTALL_CORACLE_EXEC:-}" ] || words=$(printf '%s\n' "$INSTALL_CORACLE_EXEC" | xargs printf '%s\n') ||
+        die "INSTALL_CORACLE_EXEC has an open quotation mark"
     set -f
     IFS='
 '
@@ -147,7 +163,7 @@ main() {
     # From a pipe, $0 is the shell.
     here=
     [ ! -f "$0" ] || [ "$(head -c 9 "$0")" != '#!/bin/sh' ] || here=$(cd "$(dirname "$0")" && pwd)
-    case ${1:-} in --help | -h)
+    case " $* " in *" --help "* | *" -h "*)
         [ -n "$here" ] || die "save install.sh to a file, and read its first lines"
         sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0"
         exit 0 ;;
