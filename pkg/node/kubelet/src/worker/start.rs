@@ -27,6 +27,7 @@ use crate::hooks;
 use crate::kubelet::Kubelet;
 use crate::lookup_error::LookupError;
 use crate::runtime::container_config::{ContainerConfigInputs, container_config, termination_path};
+use crate::runtime::needs::RuntimeFeature;
 use crate::runtime::{ContainerRunState, PodRuntimeStatus, env, security};
 
 /// The reason why a container did not start.
@@ -52,6 +53,8 @@ enum ConfigError {
     Lookup(#[from] LookupError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    #[error("{0}: {1}")]
+    OldRuntime(VolumeError, String),
     #[error(transparent)]
     Device(#[from] DeviceError),
     #[error(transparent)]
@@ -294,7 +297,13 @@ impl ContainerStarter<'_> {
         let recursive =
             volumes::wants_recursive_read_only(container) && self.kubelet.has_recursive_read_only(self.pod).await?;
         let plugins = &self.kubelet.volumes;
-        let mut mounts = self.volumes.mounts(plugins, self.pod, container, &environment, recursive).await?;
+        let mut mounts = match self.volumes.mounts(plugins, self.pod, container, &environment, recursive).await {
+            Err(error @ VolumeError::RecursiveReadOnly(_)) => {
+                let needs = RuntimeFeature::RecursiveReadOnly.needs(&self.kubelet.runtime.version().await?);
+                return Err(ConfigError::OldRuntime(error, needs));
+            }
+            mounts => mounts?,
+        };
         mounts.extend(self.hosts_mount(container).map_err(ConfigError::HostsFile)?);
         let termination_log = self.termination_log(container).map_err(ConfigError::TerminationLog)?;
         let restart_count = self.restart_count(container).await;

@@ -281,6 +281,22 @@ async fn containers_that_cannot_start_say_why() {
 }
 
 #[tokio::test]
+async fn a_pod_that_needs_a_newer_runtime_learns_both_versions() {
+    let mut mounting = container("a");
+    mounting["volumeMounts"] =
+        json!([{"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": "Enabled"}]);
+    for spec in [
+        json!({"containers": [mounting], "volumes": [{"name": "v", "emptyDir": {}}]}),
+        json!({"containers": [container("a")], "securityContext": {"supplementalGroupsPolicy": "Strict"}}),
+    ] {
+        let bench = Bench::new();
+        bench.bind("needy", spec);
+        let says = |b: &Bench, text: &str| json!(b.kubelet.statuses.get("needy")).to_string().contains(text);
+        bench.until("refused", |b| says(b, "at least containerd 2.0") && says(b, "this node has fake 1")).await;
+    }
+}
+
+#[tokio::test]
 async fn a_dead_sandbox_is_replaced() {
     let bench = Bench::new();
     bench.run("u4", json!({"containers": [container("a")]}));
