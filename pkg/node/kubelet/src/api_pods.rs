@@ -10,7 +10,10 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::checkpoint::{Checkpoint, PATIENCE_WITH_KEPT};
 use kubelet_base::objects::saved_volume;
 use kubelet_base::pod::PodExt as _;
+use tokio::sync::Notify;
 
+use crate::bound_pod::BoundPod;
+use crate::finished_pods;
 use crate::kubelet::{Kubelet, PodSource};
 use crate::runtime::PodRuntimeStatus;
 use crate::runtime::observe::observe;
@@ -19,7 +22,7 @@ use crate::runtime::observe::observe;
 const SAVE_RETRY: Duration = Duration::from_secs(10);
 
 /// Follows the pods until dropped.
-pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
+pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<BoundPod>) {
     let Some(checkpoint) = &kubelet.checkpoint else { return };
     let mut changes = pods.subscribe();
     if tokio::time::timeout(PATIENCE_WITH_KEPT, pods.synced()).await.is_err() {
@@ -33,15 +36,26 @@ pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
         }
     }
     drop_unknown(&kubelet, checkpoint, &pods);
-    let mut all_saved = true;
-    loop {
-        tokio::select! {
-            Some(change) = changes.next() => all_saved &= apply(&kubelet, checkpoint, change),
-            () = tokio::time::sleep(until_beat(SAVE_RETRY)), if !all_saved => {
-                all_saved = pods.store().list().iter().filter(|pod| !checkpoint.save(pod)).count() == 0;
+    let unmarked = Notify::new();
+    let follow = async {
+        let mut all_saved = true;
+        loop {
+            tokio::select! {
+                Some(change) = changes.next() => all_saved &= apply(&kubelet, checkpoint, change, &unmarked),
+                () = tokio::time::sleep(until_beat(SAVE_RETRY)), if !all_saved => {
+                    let all = pods.store().list();
+                    all_saved = all.iter().filter_map(|pod| pod.live()).filter(|pod| !checkpoint.save(pod)).count() == 0;
+                }
             }
         }
-    }
+    };
+    let stop_unmarked = async {
+        loop {
+            unmarked.notified().await;
+            finished_pods::stop_unmarked(&kubelet, &pods).await;
+        }
+    };
+    tokio::join!(follow, stop_unmarked);
 }
 
 /// Brings changes of the saved pods to the disk, until dropped.
@@ -77,14 +91,28 @@ async fn run_saved(kubelet: &Kubelet, checkpoint: &Checkpoint) {
     }
 }
 
-/// Returns false if the pod could not be saved.
-fn apply(kubelet: &Kubelet, checkpoint: &Checkpoint, ObjectChange { old, new, .. }: ObjectChange<Pod>) -> bool {
-    if let Some(old) = old.filter(|old| new.as_ref().is_none_or(|new| new.uid() != old.uid())) {
+/// Returns false if the pod could not be saved. `unmarked` is told of a finished pod that needs a worker once more.
+fn apply(kubelet: &Kubelet, checkpoint: &Checkpoint, change: ObjectChange<BoundPod>, unmarked: &Notify) -> bool {
+    let ObjectChange { old, new, .. } = change;
+    if let Some(old) = old.filter(|old| new.as_ref().is_none_or(|new| new.uid != old.uid)) {
         // At once, so that a reboot does not start the pod again.
-        checkpoint.remove(old.uid());
-        kubelet.remove(old.uid());
+        checkpoint.remove(&old.uid);
+        kubelet.remove(&old.uid);
+        // A finished pod gets a worker again, which removes its containers and files.
+        if old.finished().is_some() && !kubelet.has_worker(&old.uid) && kubelet.directories().pod(&old.uid).exists() {
+            kubelet.upsert(old.pod(), PodSource::Api);
+            kubelet.remove(&old.uid);
+        }
     }
     let Some(new) = new else { return true };
+    if new.finished().is_some_and(|pod| !pod.is_deleting) && !kubelet.has_worker(&new.uid) {
+        checkpoint.remove(&new.uid);
+        if !finished_pods::is_marked(kubelet, &new.uid) {
+            unmarked.notify_one();
+        }
+        return true;
+    }
+    let new = new.pod();
     let saved = checkpoint.save(&new);
     kubelet.statuses.observe(&new);
     kubelet.upsert(new, PodSource::Api);
@@ -92,8 +120,8 @@ fn apply(kubelet: &Kubelet, checkpoint: &Checkpoint, ObjectChange { old, new, ..
 }
 
 /// Stops the pods that the first list lacks: they were deleted while the kubelet was away.
-fn drop_unknown(kubelet: &Kubelet, checkpoint: &Checkpoint, pods: &Informer<Pod>) {
-    let known: HashSet<String> = pods.store().list().iter().map(|pod| pod.uid().to_owned()).collect();
+fn drop_unknown(kubelet: &Kubelet, checkpoint: &Checkpoint, pods: &Informer<BoundPod>) {
+    let known: HashSet<String> = pods.store().list().iter().map(|pod| pod.uid.clone()).collect();
     for pod in kubelet.pods().iter().filter(|pod| !pod.is_static() && !known.contains(pod.uid())) {
         tracing::info!(pod = pod.describe(), "stopping a pod that was deleted while this node was away");
         kubelet.remove(pod.uid());

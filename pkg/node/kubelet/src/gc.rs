@@ -52,7 +52,7 @@ pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
             all_gone = false;
         }
     }
-    for uid in kubelet.claims.users().into_iter().filter(|uid| !kubelet.has_worker(uid)) {
+    for uid in kubelet.claims.users().into_iter().filter(|uid| is_orphan(kubelet, uid)) {
         if let Err(error) = kubelet.claims.unprepare(&uid).await {
             warn_once!(&uid, error, uid, "cannot release the dynamic resources of a deleted pod");
             all_gone = false;
@@ -62,7 +62,12 @@ pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
 }
 
 fn is_orphan(kubelet: &Kubelet, uid: &str) -> bool {
-    !kubelet.has_worker(uid) && !kubelet.starts.is_running_trial(uid)
+    !kubelet.has_worker(uid) && kubelet.bound_pod(uid).is_none() && !kubelet.starts.is_running_trial(uid)
+}
+
+/// Whether the worker of a finished pod has done its work and left.
+fn has_left(kubelet: &Kubelet, uid: &str) -> bool {
+    !kubelet.has_worker(uid) && crate::finished_pods::is_marked(kubelet, uid)
 }
 
 async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
@@ -78,8 +83,12 @@ async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Erro
     });
     let mut outcome = futures::future::join_all(removals).await.into_iter().collect::<Result<(), _>>();
     for sandbox in runtime.list_pod_sandboxes(None).await? {
-        if ours(&sandbox.labels).is_some_and(|uid| is_orphan(kubelet, &uid)) {
+        let Some(uid) = ours(&sandbox.labels) else { continue };
+        if is_orphan(kubelet, &uid) {
             outcome = outcome.and(remove_orphan_sandbox(&**runtime, &sandbox).await);
+        } else if sandbox.state() == v1::PodSandboxState::SandboxReady && has_left(kubelet, &uid) {
+            // The runtime has completed a start that was cut short, after the pod's end.
+            outcome = outcome.and(runtime.stop_pod_sandbox(&sandbox.id).await);
         }
     }
     outcome

@@ -5,10 +5,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use client::informer::Informer;
-use client::{Informers, WatchScope};
+use client::{Index, Informers, WatchScope};
 use component_base::Shutdown;
 use cri::{RuntimeService, v1};
-use k8s_openapi::api::core::v1::{Container, Node, Pod, ResourceStatus, Service};
+use k8s_openapi::api::core::v1::{Container, Node, Pod, PodStatus, ResourceStatus, Service};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kubelet_base::backoff::KeyedBackoff;
 use kubelet_base::checkpoint::{Checkpoint, PATIENCE_WITH_KEPT, PodObjectCheckpoint};
@@ -29,6 +29,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 
+use crate::bound_pod::BoundPod;
 use crate::cgroups::CgroupManager;
 use crate::config::Config;
 use crate::cpu_manager::CpuManager;
@@ -56,7 +57,8 @@ pub struct Kubelet {
     pub services: Option<Informer<Service>>,
     pub node: Option<Informer<Node>>,
     /// The pods that are bound to this node.
-    pub bound: Option<Informer<Pod>>,
+    pub bound: Option<Informer<BoundPod>>,
+    pub bound_by_uid: Option<Index<BoundPod>>,
     pub events: KubeletEventRecorder,
     pub cgroups: CgroupManager,
     pub cpu_manager: CpuManager,
@@ -256,15 +258,23 @@ impl Kubelet {
         workers.iter().filter(|(_, handle)| !handle.ended().is_cancelled()).map(|(uid, _)| uid.clone()).collect()
     }
 
+    /// The pods that have a worker. See also [`Self::finished_pods`].
     pub fn pods(&self) -> Vec<Arc<Pod>> {
         self.workers.lock().values().map(WorkerHandle::pod).collect()
     }
 
     pub fn find_pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
-        let found: Vec<_> =
+        let mut found: Vec<_> =
             self.pods().into_iter().filter(|p| p.namespace() == namespace && p.name() == name).collect();
+        let bound = self.bound.as_ref().and_then(|pods| pods.store().get(namespace, name));
+        found.extend(bound.filter(|pod| pod.finished().is_some()).map(|pod| pod.pod()));
         // If two pods have this name, prefer the one that is not being deleted.
         found.iter().find(|p| !p.is_deleting()).or(found.first()).cloned()
+    }
+
+    /// The last status that a worker has computed, or else the pod's own.
+    pub fn status_of(&self, pod: &Pod) -> Option<PodStatus> {
+        self.statuses.get(pod.uid()).or_else(|| pod.status.clone())
     }
 
     pub fn own_node(&self) -> Option<Arc<Node>> {
@@ -340,7 +350,7 @@ impl Kubelet {
         }
     }
 
-    /// A token that is triggered when nothing of the pod runs any more. `None` if there is no such pod.
+    /// A token that is triggered when nothing of the pod runs any more. `None` if the pod has no worker.
     pub fn ended(&self, uid: &str) -> Option<CancellationToken> {
         self.workers.lock().get(uid).map(WorkerHandle::ended)
     }

@@ -2,7 +2,7 @@
 //! Follows `k8s.io/kubernetes/pkg/kubelet`.
 //!
 //! It uses the API server only through [`client`], and keeps working without it. Start reading at [`worker`] (one task
-//! per pod), then the two pure cores: [`actions`] (what to do) and [`status`] (what to report).
+//! per unfinished pod), then the two pure cores: [`actions`] (what to do) and [`status`] (what to report).
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
@@ -10,6 +10,7 @@ pub mod actions;
 mod admission;
 mod allocatable;
 mod api_pods;
+mod bound_pod;
 mod bus;
 mod cgroups;
 pub mod config;
@@ -17,6 +18,7 @@ mod cpu_manager;
 mod dns;
 mod drain;
 mod eviction;
+mod finished_pods;
 pub mod followed_cluster;
 mod gc;
 mod hooks;
@@ -240,6 +242,7 @@ fn build(
         shutdown: shutdown.clone(),
         runtime,
         informers,
+        bound_by_uid: bound.as_ref().map(bound_pod::by_uid),
         bound,
         events,
         cgroups: cgroups::CgroupManager::detect(config.systemd_cgroups),

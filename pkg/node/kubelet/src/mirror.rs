@@ -15,12 +15,13 @@ use kubelet_base::pod::PodExt as _;
 use kubelet_base::warn_once;
 use serde_json::json;
 
+use crate::bound_pod::BoundPod;
 use crate::kubelet::Kubelet;
 
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Keeps mirror pods in sync with the static pods, after every change of either.
-pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
+pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<BoundPod>) {
     let Some(client) = kubelet.config.client.clone() else {
         return;
     };
@@ -39,9 +40,9 @@ pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
 }
 
 /// Ignores changes of ordinary pods.
-async fn next_mirror_change(changes: &mut client::Subscription<Pod>) {
+async fn next_mirror_change(changes: &mut client::Subscription<BoundPod>) {
     while let Some(change) = changes.next().await {
-        if change.latest().is_some_and(|pod| pod.is_mirror()) {
+        if change.latest().and_then(|pod| pod.live()).is_some_and(|pod| pod.is_mirror()) {
             return;
         }
     }
@@ -50,11 +51,11 @@ async fn next_mirror_change(changes: &mut client::Subscription<Pod>) {
 async fn reconcile(
     client: &client::Client,
     kubelet: &Kubelet,
-    pods: &Informer<Pod>,
+    pods: &Informer<BoundPod>,
     statics: &[Arc<Pod>],
 ) -> Result<(), kube::Error> {
     let store = pods.store();
-    for mirror in store.list().into_iter().filter(|pod| pod.is_mirror()) {
+    for mirror in store.list().into_iter().filter_map(|pod| pod.live().cloned()).filter(|pod| pod.is_mirror()) {
         let owner = statics.iter().find(|p| p.name() == mirror.name() && p.namespace() == mirror.namespace());
         let current =
             owner.is_some_and(|p| mirror.annotations().get(names::MIRROR_POD).map(String::as_str) == Some(p.uid()));
@@ -63,7 +64,7 @@ async fn reconcile(
         }
     }
     for pod in statics {
-        let present = store.get(pod.namespace(), pod.name());
+        let present = store.get(pod.namespace(), pod.name()).map(|present| present.pod());
         if present.is_none_or(|mirror| {
             mirror.is_deleting() || mirror.annotations().get(names::MIRROR_POD).map(String::as_str) != Some(pod.uid())
         }) {

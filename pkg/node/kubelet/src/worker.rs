@@ -66,6 +66,9 @@ impl Kubelet {
             return;
         };
         let uid = pod.uid().to_owned();
+        if !pod.is_terminal() {
+            crate::finished_pods::unmark(self, &uid);
+        }
         let weak = Arc::downgrade(&this);
         let ended = uid.clone();
         let on_end = move || {
@@ -112,7 +115,7 @@ fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'sta
     let shutdown = kubelet.shutdown.clone();
     kubelet.shutdown.spawn(async move {
         // Containers keep running when the kubelet stops; its next start finds them.
-        if shutdown.race(worker.run()).await.is_some() {
+        if shutdown.race(worker.run()).await == Some(WorkerEnd::Removed) {
             gone();
         }
     });
@@ -160,8 +163,16 @@ enum SyncOutcome {
     Stop,
 }
 
+/// The reason why a worker ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WorkerEnd {
+    Removed,
+    /// The pod stays without a worker: see [`crate::finished_pods`].
+    Finished,
+}
+
 impl PodWorker {
-    async fn run(mut self) {
+    async fn run(mut self) -> WorkerEnd {
         let mut interrupted = false;
         loop {
             let desired = self.desired.lock().clone();
@@ -200,8 +211,11 @@ impl PodWorker {
         self.kubelet.allocations.leave(&uid);
         self.kubelet.retry_resizes(&uid);
         self.kubelet.cpu_manager.wake();
-        self.wait_for_deletion().await;
-        self.clean_up(interrupted).await;
+        let end = self.wait_for_end().await;
+        if end == WorkerEnd::Removed {
+            self.clean_up(interrupted).await;
+        }
+        end
     }
 
     /// Reports an error that holds the pod back: in the log, and to the pod's owner.

@@ -24,6 +24,13 @@ pub struct DesiredPod {
     pub successor: Option<Arc<Pod>>,
 }
 
+impl DesiredPod {
+    /// Whether the server shows the pod as finished, and nobody asks for more. No server has a static pod.
+    pub fn may_lose_worker(&self) -> bool {
+        self.pod.is_terminal() && !self.pod.is_deleting() && !self.pod.is_static() && !self.gone && !self.returns
+    }
+}
+
 /// The kubelet's handle to a worker.
 pub struct WorkerHandle {
     pub desired: Arc<Mutex<DesiredPod>>,

@@ -269,3 +269,66 @@ async fn a_missing_pull_secret_is_reported_only_if_the_image_is_missing_too() {
     bench.until("a warning", |_| !warned().is_empty()).await;
     assert_eq!(warned(), ["lacks-image"]);
 }
+
+/// A node whose only pod has run and succeeded, and the server's copy of that pod.
+async fn with_finished_pod() -> (Server, Bench, Value) {
+    let server = Server::default();
+    let bench = server.kubelet();
+    let mut pod = pod("1");
+    pod["spec"]["restartPolicy"] = "Never".into();
+    server.set("pods", pod);
+    follow_pods(&bench);
+    bench.until("ready", |_| server.is_ready("pods")).await;
+    bench.fake.exit("sandbox-0-a-0", 0);
+    bench.until("left", |b| !b.kubelet.has_worker("healed")).await;
+    let finished = server.objects.borrow().as_ref().expect("objects")["pods"].clone();
+    (server, bench, finished)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finished_pod_has_no_worker_and_keeps_its_containers_until_it_is_deleted() {
+    let (server, bench, finished) = with_finished_pod().await;
+    assert_eq!((&finished["status"]["phase"], bench.called("stop_pod_sandbox")), (&json!("Succeeded"), 1));
+    assert!(bench.kubelet.statuses.get("healed").is_none());
+    assert!(bench.kubelet.find_pod("n", "p").is_some_and(|pod| pod.is_terminal()));
+    assert_eq!(bench.kubelet.finished_pods().len(), 1);
+    assert!(crate::gc::remove_orphans(&bench.kubelet).await);
+    assert_eq!(bench.called("remove_"), 0);
+
+    server.set("pods", Value::Null);
+    bench.until("removed", |b| !b.kubelet.directories().pod("healed").exists()).await;
+    assert_eq!((bench.called("remove_container"), bench.called("remove_pod_sandbox")), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_stops_only_the_finished_pods_without_a_mark() {
+    let (_server, bench, _) = with_finished_pod().await;
+    let (kubelet, pods) = (&bench.kubelet, bench.kubelet.bound.clone().expect("a watch"));
+    finished_pods::stop_unmarked(kubelet, &pods).await;
+    assert_eq!(bench.called("stop_pod_sandbox"), 1);
+
+    finished_pods::unmark(kubelet, "healed");
+    follow_pods(&bench);
+    bench.until("marked", |b| finished_pods::is_marked(kubelet, "healed") && !b.kubelet.has_worker("healed")).await;
+    assert_eq!(bench.called("stop_pod_sandbox"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sandbox_that_appears_after_the_end_of_its_pod_is_stopped() {
+    let (_server, bench, finished) = with_finished_pod().await;
+    let (kubelet, pod) = (&bench.kubelet, serde_json::from_value(finished).expect("a pod"));
+    let users = crate::userns::of_node();
+    let sandbox = crate::runtime::sandbox::sandbox_config(&pod, 1, &kubelet.config, &kubelet.cgroups, &users);
+    kubelet.runtime.run_pod_sandbox(sandbox, "").await.expect("a sandbox");
+    crate::gc::remove_orphans(kubelet).await;
+    assert_eq!(bench.called("stop_pod_sandbox sandbox-1"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finished_pod_that_a_restore_shows_as_running_is_reported_again() {
+    let (server, bench, mut finished) = with_finished_pod().await;
+    (finished["status"]["phase"], finished["metadata"]["resourceVersion"]) = ("Running".into(), "2".into());
+    server.set("pods", finished);
+    bench.until("left", |b| server.status("pods")["phase"] == "Succeeded" && !b.kubelet.has_worker("healed")).await;
+    assert_eq!(bench.called("start_container"), 1);
+}

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::arrange::write;
 use super::restored::wait_ahead;
+use crate::bound_pod::BoundPod;
 use crate::kubelet::Kubelet;
 use crate::permits::{Error, PermitManager};
 use crate::shutdown;
@@ -41,8 +42,8 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     });
     let _pods = pods.handle({
         let changed = changed.clone();
-        move |change: &ObjectChange<Pod>| {
-            if change.old.as_deref().is_some_and(permit::is_asked) {
+        move |change: &ObjectChange<BoundPod>| {
+            if change.old.as_ref().and_then(|pod| pod.live()).is_some_and(|pod| permit::is_asked(pod)) {
                 changed.notify_one();
             }
         }
@@ -90,7 +91,7 @@ async fn wake_workers(kubelet: &Kubelet, permits: &PermitManager, changed: &Noti
     }
 }
 
-async fn keep_tidy(kubelet: &Kubelet, permits: &PermitManager, pods: &Informer<Pod>, changed: &Notify) {
+async fn keep_tidy(kubelet: &Kubelet, permits: &PermitManager, pods: &Informer<BoundPod>, changed: &Notify) {
     pods.synced().await;
     loop {
         match tidy(kubelet, permits, pods).await {
@@ -106,18 +107,18 @@ async fn keep_tidy(kubelet: &Kubelet, permits: &PermitManager, pods: &Informer<P
 }
 
 /// Takes pods that have ended, or that were deleted while Coracle was away, from the guard and the record.
-async fn tidy(kubelet: &Kubelet, permits: &PermitManager, pods: &Informer<Pod>) -> Result<(), Error> {
+async fn tidy(kubelet: &Kubelet, permits: &PermitManager, pods: &Informer<BoundPod>) -> Result<(), Error> {
     let _turn = permits.turn.lock().await;
     let bound = pods.store().list();
     let covered: Vec<String> = permits.guard.pods().borrow().keys().cloned().collect();
-    for uid in covered.into_iter().filter(|uid| !kubelet.has_worker(uid) && bound.iter().all(|pod| pod.uid() != uid)) {
+    for uid in covered.into_iter().filter(|uid| !kubelet.has_worker(uid) && bound.iter().all(|pod| pod.uid != *uid)) {
         permits.ask(Request::Leave(uid)).await?;
     }
     // A pod that starts again with the machine never becomes terminal. It keeps its entry until the guard lets it go.
-    let is_ending =
-        |pod: &Pod| pod.is_terminal() || kubelet.is_going_down() && shutdown::plan::returns(pod, kubelet.is_pausing());
+    let is_ending = |pod: &Pod| kubelet.is_going_down() && shutdown::plan::returns(pod, kubelet.is_pausing());
+    let live = bound.iter().filter_map(|pod| pod.live());
     let asking: HashSet<&str> =
-        bound.iter().filter(|pod| permit::is_asked(pod) && !is_ending(pod)).map(|pod| pod.uid()).collect();
+        live.filter(|pod| permit::is_asked(pod) && !is_ending(pod)).map(|pod| pod.uid()).collect();
     if asking.is_empty() {
         permits.guard.dismiss().await;
     }

@@ -42,7 +42,7 @@ pub async fn serve(
         Err(error) => return text(StatusCode::BAD_REQUEST, &error.to_string()),
     };
     let previous = query.flag(&["previous"]);
-    let status = kubelet.statuses.get(found.uid()).or_else(|| found.status.clone()).unwrap_or_default();
+    let status = kubelet.status_of(&found).unwrap_or_default();
     let chosen = match choose(&found, container, &runtime, &status, previous) {
         Ok(chosen) => chosen,
         Err(error) => return text(StatusCode::BAD_REQUEST, &error.to_string()),

@@ -26,7 +26,10 @@ pub async fn render(kubelet: &Kubelet) -> String {
     let states: Vec<Vec<&str>> = uids.iter().map(|uid| container_states(kubelet, uid)).collect();
     let running = states.iter().filter(|states| states.contains(&"running")).count();
     gauge("kubelet_running_pods", "Pods with a running container", vec![(String::new(), running as i64)]);
-    let containers = count(states.iter().flatten().map(|state| labels(&[("container_state", state)])));
+    let finished = kubelet.finished_pods();
+    let exited = finished.iter().filter_map(|pod| pod.finished()).map(|pod| pod.exited_containers).sum();
+    let all_states = states.iter().flatten().copied().chain(std::iter::repeat_n("exited", exited));
+    let containers = count(all_states.map(|state| labels(&[("container_state", state)])));
     gauge("kubelet_running_containers", "Containers by state", containers);
     let volumes = uids.iter().flat_map(|uid| volume_plugins(&kubelet.directories().pod(uid).join("volumes")));
     let volumes = count(volumes.map(|plugin| labels(&[("plugin_name", &plugin), ("state", "actual_state_of_world")])));

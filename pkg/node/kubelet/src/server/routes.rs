@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, any, get, post, put};
 use bytes::Bytes;
 use http::{Method, StatusCode, Uri};
+use k8s_openapi::api::core::v1::Pod;
 use tower::ServiceExt as _;
 
 use super::context::ServerContext;
@@ -106,14 +107,16 @@ async fn stats_summary(state: ServerState, query: QueryParameters) -> Response {
 }
 
 async fn pods(state: ServerState) -> Response {
-    let with_status = |pod: Arc<k8s_openapi::api::core::v1::Pod>| {
-        use kubelet_base::pod::PodExt as _;
-        let mut pod = (*pod).clone();
-        pod.status = state.kubelet.statuses.get(pod.uid()).or(pod.status);
-        pod
+    let kubelet = &state.kubelet;
+    let finished = kubelet.finished_pods().into_iter().map(|pod| pod.pod());
+    // Each pod becomes text at once, because thousands of typed ones would take much memory.
+    let as_text = |pod: Arc<Pod>| {
+        let pod = Pod { status: kubelet.status_of(&pod), ..Arc::unwrap_or_clone(pod) };
+        apimachinery::json::to_value(&pod).ok().map(|pod| pod.to_string())
     };
-    let items: Vec<_> = state.kubelet.pods().into_iter().map(with_status).collect();
-    json(&serde_json::json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items}))
+    let items = Vec::from_iter(kubelet.pods().into_iter().chain(finished).filter_map(as_text)).join(",");
+    let list = format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{{}},"items":[{items}]}}"#);
+    ([(http::header::CONTENT_TYPE, "application/json")], list).into_response()
 }
 
 #[cfg(test)]

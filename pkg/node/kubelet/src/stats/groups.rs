@@ -28,7 +28,7 @@ impl PodMeter<'_> {
     pub fn sample(self, samples: &[ContainerSample], sandboxes: &[v1::PodSandbox]) -> PodSample {
         let own = samples.iter().filter(|sample| sample.uid == self.pod.uid());
         let containers: Vec<_> = own.map(|sample| self.container(sample)).collect();
-        let mut status = self.kubelet.statuses.get(self.pod.uid()).unwrap_or_default();
+        let mut status = self.kubelet.status_of(&self.pod).unwrap_or_default();
         let started = status.start_time.take().map(|time| time.0);
         let mut killed = self.killed_containers(status);
         killed.dedup_by(|a, b| a.path == b.path);
@@ -102,7 +102,7 @@ impl PodMeter<'_> {
         let mut groups = Vec::new();
         for container in [status.init_container_statuses, status.container_statuses].into_iter().flatten().flatten() {
             for end in [container.state, container.last_state].into_iter().filter_map(|state| state?.terminated) {
-                let is_recent = end.finished_at.is_some_and(|at| Timestamp::now().duration_since(at.0) < KILL_SHOWN);
+                let is_recent = end.finished_at.is_some_and(|at| is_kill_shown(at.0));
                 if is_recent
                     && end.reason.as_deref() == Some("OOMKilled")
                     && let Some(id) = end.container_id
@@ -116,6 +116,17 @@ impl PodMeter<'_> {
         }
         groups
     }
+}
+
+fn is_kill_shown(at: Timestamp) -> bool {
+    Timestamp::now().duration_since(at) < KILL_SHOWN
+}
+
+/// The pods that have a worker, and the finished ones with a kill to show.
+pub fn measured_pods(kubelet: &Kubelet) -> Vec<Arc<Pod>> {
+    let mut killed = kubelet.finished_pods();
+    killed.retain(|pod| pod.finished().and_then(|pod| pod.last_oom_kill).is_some_and(is_kill_shown));
+    kubelet.pods().into_iter().chain(killed.iter().map(|pod| pod.pod())).collect()
 }
 
 pub fn read_disk_io(group: &mut MeasuredGroup) {

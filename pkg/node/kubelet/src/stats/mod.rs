@@ -38,9 +38,10 @@ pub struct StatsProvider {
 impl StatsProvider {
     /// [`CounterSet::Usage`] has only CPU time and memory. The larger sets add the networks, and what only their endpoint shows.
     pub async fn sample(&self, kubelet: &Arc<Kubelet>, wanted: CounterSet) -> NodeSample {
+        let state = Some(cri::v1::PodSandboxStateValue { state: cri::v1::PodSandboxState::SandboxReady.into() });
         let (containers, sandboxes) = tokio::join!(
             self.containers.samples(kubelet, &kubelet.cgroups, wanted),
-            kubelet.runtime.list_pod_sandboxes(None)
+            kubelet.runtime.list_pod_sandboxes(Some(cri::v1::PodSandboxFilter { state, ..Default::default() }))
         );
         let has_failed = containers.is_err() || sandboxes.is_err();
         let (containers, sandboxes) = (containers.unwrap_or_default(), sandboxes.unwrap_or_default());
@@ -48,7 +49,7 @@ impl StatsProvider {
         let reader = kubelet.clone();
         let reading = task::spawn_blocking(move || {
             let of_pod = |pod| PodMeter { kubelet: &reader, pod, wanted }.sample(&containers, &sandboxes);
-            let pods = reader.pods().into_iter().map(of_pod).collect();
+            let pods = groups::measured_pods(&reader).into_iter().map(of_pod).collect();
             let mut sample = NodeSample { pods, has_failed, ..machine::sample(&reader, wanted) };
             sample.fill_in_swap();
             if wanted == CounterSet::All {

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::patch::patch;
+use crate::bound_pod::BoundPod;
 
 const RETRY_FIRST: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(4);
@@ -48,16 +49,16 @@ struct StatusEntry {
     _reporter: Option<AbortOnDropHandle<()>>,
 }
 
-/// The statuses of all pods on the node.
+/// The statuses of all pods that have a worker.
 pub struct StatusManager {
-    server: Option<(client::Client, Store<Pod>)>,
+    server: Option<(client::Client, Store<BoundPod>)>,
     shutdown: Shutdown,
     entries: Mutex<HashMap<String, StatusEntry>>,
 }
 
 impl StatusManager {
     /// `server` is a client with the watched pods of this node.
-    pub fn new(server: Option<(client::Client, Store<Pod>)>, shutdown: Shutdown) -> Arc<Self> {
+    pub fn new(server: Option<(client::Client, Store<BoundPod>)>, shutdown: Shutdown) -> Arc<Self> {
         Arc::new(Self { server, shutdown, entries: Mutex::default() })
     }
 
@@ -118,9 +119,14 @@ impl StatusManager {
 
     /// Waits until the last status is sent, up to a limit.
     pub async fn flush(&self, uid: &str) {
+        let _ = timeout(FLUSH, self.sent(uid)).await;
+    }
+
+    /// The same without a limit.
+    pub async fn sent(&self, uid: &str) {
         let found = self.entries.lock().get(uid).map(|entry| (entry.wanted.borrow().version, entry.settled.clone()));
         if let Some((version, mut settled)) = found {
-            let _ = timeout(FLUSH, settled.wait_for(|settled| *settled >= version)).await;
+            let _ = settled.wait_for(|settled| *settled >= version).await;
         }
     }
 
@@ -145,7 +151,7 @@ struct LastStatusResponse {
 /// Writes the status of one pod.
 struct PodStatusReporter {
     api: Api<Pod>,
-    watched: Store<Pod>,
+    watched: Store<BoundPod>,
     answer: Option<LastStatusResponse>,
 }
 
@@ -172,7 +178,8 @@ impl PodStatusReporter {
     }
 
     fn watched(&self, wanted: &DesiredStatus) -> Option<Arc<Pod>> {
-        self.watched.get(wanted.pod.namespace(), wanted.pod.name()).filter(|pod| local_uid(pod) == wanted.pod.uid())
+        let pod = self.watched.get(wanted.pod.namespace(), wanted.pod.name())?.pod();
+        (local_uid(&pod) == wanted.pod.uid()).then_some(pod)
     }
 
     fn newer_than(&self, watched: &Pod) -> Option<&LastStatusResponse> {

@@ -81,7 +81,7 @@ impl BackupHook {
 
 /// The running containers by the last reported status.
 fn running(kubelet: &Kubelet, pod: &Pod) -> impl Iterator<Item = ContainerStatus> + use<> {
-    let status = kubelet.statuses.get(pod.uid()).or_else(|| pod.status.clone()).unwrap_or_default();
+    let status = kubelet.status_of(pod).unwrap_or_default();
     let all = [status.container_statuses, status.init_container_statuses].into_iter().flatten().flatten();
     all.filter(crate::status::containers::has_process)
 }

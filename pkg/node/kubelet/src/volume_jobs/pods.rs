@@ -156,7 +156,7 @@ impl JobPods {
         // A kubelet that has just started may not know the running pods yet.
         if let Some(bound) = &self.kubelet.bound {
             bound.synced().await;
-            while bound.store().list().iter().any(|pod| self.is_unknown(pod)) {
+            while bound.store().list().iter().filter_map(|pod| pod.live()).any(|pod| self.is_unknown(pod)) {
                 tokio::time::sleep(UNMOUNT_POLL).await;
             }
         }
@@ -178,9 +178,7 @@ impl JobPods {
 
     /// Whether the pod has processes, but no worker yet.
     fn is_unknown(&self, pod: &Pod) -> bool {
-        !pod.is_terminal()
-            && !self.kubelet.has_worker(pod.uid())
-            && self.kubelet.cgroups.freezer_directory(pod).is_dir()
+        !self.kubelet.has_worker(pod.uid()) && self.kubelet.cgroups.freezer_directory(pod).is_dir()
     }
 
     /// The controller deletes the pods. Their grace periods are the limit.

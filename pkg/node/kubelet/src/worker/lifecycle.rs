@@ -1,4 +1,4 @@
-//! The end of a pod: stops it, keeps it while it is only finished, and removes everything once it is deleted.
+//! The end of a pod: stops it, leaves it while it is only finished, and removes everything once it is deleted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use kubelet_volumes::volumes::TearDownScope;
 
 use super::error::SyncError;
 use super::kill;
-use super::{DesiredPod, PodWorker, RETRY, RETRY_MAX};
-use crate::gc;
+use super::{DesiredPod, PodWorker, RETRY, RETRY_MAX, WorkerEnd};
+use crate::{finished_pods, gc};
 
 impl PodWorker {
     /// Stops all containers within the grace period. A shorter grace period takes effect immediately.
@@ -21,7 +21,8 @@ impl PodWorker {
         drop(tokio::time::timeout(RETRY_MAX, self.starting.lock()).await);
         self.resize = crate::resize::ResizeProgress::default();
         // The runtime does not show whether an earlier stop got as far as the network.
-        let mut is_network_freed = false;
+        let uid = self.desired.lock().pod.uid().to_owned();
+        let mut is_network_freed = finished_pods::is_marked(&self.kubelet, &uid);
         loop {
             let desired = self.desired.lock().clone();
             let pod = desired.pod.clone();
@@ -99,8 +100,9 @@ impl PodWorker {
         }
     }
 
-    /// A pod that finished by itself keeps its containers and logs until it is deleted.
-    pub(super) async fn wait_for_deletion(&mut self) {
+    /// Waits until the pod is deleted or needs no worker. A pod that finished by itself keeps its containers and logs
+    /// until it is deleted.
+    pub(super) async fn wait_for_end(&mut self) -> WorkerEnd {
         // No more containers will start, so the pod's objects need not be watched.
         self.objects = PodObjects::new(None, None, self.changed.clone());
         let mut released = self.release_ended().await;
@@ -108,7 +110,7 @@ impl PodWorker {
         loop {
             let desired = self.desired.lock().clone();
             if desired.gone {
-                return;
+                return WorkerEnd::Removed;
             }
             if desired.returns && !self.kubelet.is_going_down() {
                 // The shutdown was cancelled, and nothing starts the pod again.
@@ -116,6 +118,7 @@ impl PodWorker {
                 let pod = desired.pod.clone();
                 self.take_failure(&DesiredPod { returns: false, ..desired });
                 self.report(&pod, true, true);
+                released = self.release_ended().await;
                 continue;
             }
             if desired.pod.is_deleting() {
@@ -123,17 +126,52 @@ impl PodWorker {
                 self.kubelet.statuses.flush(desired.pod.uid()).await;
                 // Once the pod disappears from the API, its volumes may be used elsewhere.
                 if self.release(TearDownScope::All).await && self.confirm_deletion(&desired.pod).await {
-                    return;
+                    return WorkerEnd::Removed;
                 }
                 let _ = tokio::time::timeout(RETRY, self.changed.notified()).await;
                 continue;
             }
-            if released {
-                self.changed.notified().await;
-            } else {
+            if !released {
                 let _ = tokio::time::timeout(RETRY_MAX, self.changed.notified()).await;
                 released = self.release_ended().await;
+            } else if self.kubelet.bound.is_none() || !desired.may_lose_worker() {
+                self.changed.notified().await;
+            } else if self.leave(desired.pod.uid()).await {
+                return WorkerEnd::Finished;
             }
+        }
+    }
+
+    /// Gives the pod up once the server has its last status. Returns false if the pod has changed first.
+    async fn leave(&self, uid: &str) -> bool {
+        tokio::select! {
+            () = self.kubelet.statuses.sent(uid) => {}
+            () = self.changed.notified() => return false,
+        }
+        finished_pods::mark(&self.kubelet, uid);
+        // With this lock, each change reaches either this worker or a new one.
+        let mut workers = self.kubelet.workers.lock();
+        if !self.desired.lock().may_lose_worker() {
+            return false;
+        }
+        self.forget(uid);
+        workers.remove(uid);
+        drop(workers);
+        self.kubelet.weigh_burstable();
+        true
+    }
+
+    /// Drops what the kubelet's other parts keep for a worker.
+    fn forget(&self, uid: &str) {
+        self.kubelet.statuses.forget(uid);
+        self.kubelet.pleg.forget(uid);
+        if let Some(network) = &self.kubelet.config.pod_network {
+            network.leave(uid);
+        }
+        if let Some(checkpoint) = &self.kubelet.checkpoint
+            && self.desired.lock().successor.is_none()
+        {
+            checkpoint.remove(uid);
         }
     }
 
@@ -208,16 +246,7 @@ impl PodWorker {
         while !self.release(TearDownScope::All).await {
             tokio::time::sleep(RETRY).await;
         }
-        self.kubelet.statuses.forget(pod.uid());
-        self.kubelet.pleg.forget(pod.uid());
-        if let Some(network) = &self.kubelet.config.pod_network {
-            network.leave(pod.uid());
-        }
-        if let Some(checkpoint) = &self.kubelet.checkpoint
-            && self.desired.lock().successor.is_none()
-        {
-            checkpoint.remove(pod.uid());
-        }
+        self.forget(pod.uid());
         if interrupted || self.kubelet.claims.users().contains(pod.uid()) {
             let kubelet = self.kubelet.clone();
             kubelet.shutdown.clone().spawn(async move { gc::remove_first_orphans(&kubelet).await });
