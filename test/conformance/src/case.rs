@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::Cluster;
 use crate::kinds::{CORE_EVENT, Kind, POD};
-use crate::logs::Log;
+use crate::logs::{Log, staying};
 use crate::must::{covers, must};
 use crate::samples::{BUSYBOX, push};
 
@@ -262,12 +262,12 @@ impl Container {
             let again = "[ \"$now\" = \"$before\" ] || echo \"$now\"; before=$now; sleep 0.1";
             format!("look() {{\n{asked}}}\nwhile :; do now=$(look); {again}; done")
         } else {
-            asked
+            staying(&asked)
         }
     }
 }
 
-/// Waits until every container has started; some may have ended already.
+/// Waits until every container has started.
 async fn started(cluster: &Cluster, pod: &Value) -> anyhow::Result<()> {
     let version = pod["metadata"]["resourceVersion"].as_str().unwrap_or_default();
     let mut watch = cluster.of(POD).watch("", version).await?;

@@ -82,13 +82,14 @@ impl<'a> Extension<'a> {
             .await
     }
 
-    /// Returns a webhook that executes `steps` (see the program) for the test's own namespaces.
+    /// Returns a webhook that executes `steps` (see the program) for the test's own namespaces. It has the longest
+    /// timeout that the API allows.
     pub fn webhook(&self, name: &str, steps: &str, rules: Value) -> Value {
         json!({
             "name": format!("{name}.conformance.example.com"), "rules": rules,
             "clientConfig": self.client_config(&format!("/admit/{steps}")),
             "namespaceSelector": {"matchLabels": self.cluster.labels()},
-            "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 10,
+            "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30,
         })
     }
 

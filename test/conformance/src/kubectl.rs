@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
+use testkit::HANG_LIMIT;
 
 /// kubectl with the credentials of one user.
 #[derive(Clone, Debug)]
@@ -17,11 +18,16 @@ impl Kubectl {
         Self { kubeconfig: kubeconfig.to_owned() }
     }
 
+    /// A line that waits for the cluster gets [`HANG_LIMIT`], unless it has a `--timeout` of its own.
     pub fn command(&self, line: &str) -> Command {
+        let words = words(line);
         let mut command = Command::new("kubectl");
         // Each run has a separate discovery cache, so that nothing is left from another server.
         let cache = self.kubeconfig.with_extension("cache");
-        command.env("KUBECONFIG", &self.kubeconfig).env("KUBECACHEDIR", cache).args(words(line)).stdin(Stdio::null());
+        command.env("KUBECONFIG", &self.kubeconfig).env("KUBECACHEDIR", cache).args(&words).stdin(Stdio::null());
+        if waits(&words) && !line.contains("--timeout") {
+            command.arg(format!("--timeout={}s", HANG_LIMIT.as_secs()));
+        }
         // Without garbage collection and with one thread, a short run needs a third less CPU time.
         command.env("GOGC", "off").env("GOMEMLIMIT", "256MiB").env("GOMAXPROCS", "1");
         command
@@ -64,6 +70,16 @@ impl Kubectl {
     /// Starts a command in the background with piped output.
     pub fn start(&self, line: &str) -> anyhow::Result<Child> {
         self.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("kubectl")
+    }
+}
+
+/// Whether these arguments make kubectl wait for the cluster. Before the verb, only `-n` may have a separate value.
+fn waits(words: &[String]) -> bool {
+    match words {
+        [option, _, rest @ ..] if option == "-n" => waits(rest),
+        [option, rest @ ..] if option.starts_with('-') => waits(rest),
+        [verb, what, ..] => verb == "wait" || verb == "delete" || (verb == "rollout" && what == "status"),
+        _ => false,
     }
 }
 

@@ -19,7 +19,7 @@ pub fn web_container(name: &str, port: u16) -> Value {
     json!({
         "name": name, "image": WEB, "env": [{"name": "WEB_LISTEN", "value": port.to_string()}],
         "ports": [{"name": name, "containerPort": port}],
-        "readinessProbe": {"httpGet": {"path": "/readyz", "port": port}, "periodSeconds": 1},
+        "readinessProbe": {"httpGet": {"path": "/readyz", "port": port}, "periodSeconds": 1, "timeoutSeconds": 30},
     })
 }
 

@@ -91,6 +91,13 @@ impl Kubectl {
         answer.context("no answer in time").flatten().with_context(|| format!("kubectl {line}"))
     }
 
+    /// Waits until the pod that `get` asks for has succeeded, and returns what its first container has written to
+    /// `/dev/termination-log`. The log of a container that ends may be incomplete: see [`conformance::logs`].
+    pub fn termination_message(&self, limit: Duration, get: &str) -> anyhow::Result<String> {
+        self.within(limit, &format!("{get} -o jsonpath={{.status.phase}}"), |phase| phase == "Succeeded")?;
+        self.run(&format!("{get} -o jsonpath={{.status.containerStatuses[0].state.terminated.message}}"))
+    }
+
     /// Tries until the cluster accepts the write. An attempt that timed out may have taken effect.
     pub fn create_config_map(&self, limit: Duration, name: &str) -> anyhow::Result<()> {
         self.observe(limit, &format!("--request-timeout=5s create configmap {name}"), |outcome| match outcome {

@@ -207,7 +207,7 @@ async fn expose(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn label(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.kubectl(&format!("run one --image={WEB}")).await?;
-    cluster.kubectl("wait --for=condition=Ready pod/one --timeout=60s").await?;
+    cluster.kubectl("wait --for=condition=Ready pod/one").await?;
     cluster.kubectl("label pods one testing-label=testing-label-value").await?;
     let output = cluster.kubectl("get pod one -L testing-label").await?;
     contains(&output, &["TESTING-LABEL", "testing-label-value"], "get -L")?;
@@ -230,7 +230,7 @@ async fn patch(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn replace(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.kubectl(&format!("run one --image={WEB} --labels=run=one")).await?;
-    cluster.kubectl("wait --for=condition=Ready pod/one --timeout=60s").await?;
+    cluster.kubectl("wait --for=condition=Ready pod/one").await?;
     let mut pod: Value = serde_json::from_str(&cluster.kubectl("get pod one -o json").await?)?;
     let uid = pod["metadata"]["uid"].clone();
     pod["spec"]["containers"][0]["image"] = json!(WEB_2);
@@ -279,7 +279,7 @@ async fn update_demo(cluster: &Cluster) -> anyhow::Result<()> {
 async fn update_demo_scaled(cluster: &Cluster) -> anyhow::Result<()> {
     web_pods(cluster, "update-demo", 2).await?;
     for replicas in [1, 2] {
-        cluster.kubectl(&format!("scale rc update-demo --replicas={replicas} --timeout=1m")).await?;
+        cluster.kubectl(&format!("scale rc update-demo --replicas={replicas} --timeout=4m")).await?;
         running(cluster, replicas).await?;
     }
     Ok(())

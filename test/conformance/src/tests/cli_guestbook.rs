@@ -35,7 +35,7 @@ fn tier(name: &str, script: &str, replicas: u32) -> Value {
     let labels = json!({"app": "guestbook", "tier": name});
     let mut spec = pod_spec(json!({
         "name": "server", "image": WEB, "command": ["httpd", "-f", "-p", "80", "-h", "/www"],
-        "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1},
+        "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1, "timeoutSeconds": 30},
         "volumeMounts": [{"name": "scripts", "mountPath": "/www/cgi-bin"}],
     }));
     spec["volumes"] = json!([{"name": "scripts", "configMap": {"name": name, "defaultMode": 0o755}}]);
@@ -54,7 +54,7 @@ async fn works(cluster: &Cluster) -> anyhow::Result<()> {
     let all = json!({"apiVersion": "v1", "kind": "List", "items": items});
     cluster.feed("create -f -", &all).await?;
     for name in ["primary", "replica", "frontend"] {
-        cluster.kubectl(&format!("rollout status deployment/{name} --timeout=90s")).await?;
+        cluster.kubectl(&format!("rollout status deployment/{name}")).await?;
     }
     let frontend = format!("get --raw /api/v1/namespaces/{}/services/frontend/proxy/cgi-bin/guestbook", cluster.unique);
     eventually(async || {

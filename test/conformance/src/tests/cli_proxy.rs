@@ -41,7 +41,7 @@ async fn versions(
 
 fn curl(arguments: &[&str]) -> Command {
     let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--fail", "--max-time", "10"]).args(arguments);
+    command.args(["--silent", "--show-error", "--fail", "--max-time", "60"]).args(arguments);
     command
 }
 

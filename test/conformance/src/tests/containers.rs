@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use crate::Cluster;
-use crate::container::{create, log, output, run, shell, status, with};
+use crate::container::{check_process, create, follow, log, output, printing, run, shell, status, with, write_and_end};
 use crate::kinds::{CORE_EVENT, NODE, POD};
 use crate::must::{must, must_cover};
 use crate::samples::{BUSYBOX, WEB, idle, pod_spec};
@@ -26,44 +26,51 @@ async fn image_defaults(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The image's program explains its usage.
+/// A container of the web server's image, with these fields, MUST run this command line.
+async fn runs(cluster: &Cluster, fields: Value, expected: &[&str]) -> anyhow::Result<()> {
+    check_process(cluster, with(json!({"name": "main", "image": WEB}), fields), "cmdline", |_, words| {
+        ensure!(words == expected, "the container MUST run {expected:?}, not {words:?}");
+        Ok(())
+    })
+    .await
+}
+
 async fn other_arguments(cluster: &Cluster) -> anyhow::Result<()> {
-    let output = output(cluster, json!({"name": "main", "image": WEB, "args": ["other"]}), json!({})).await?;
-    ensure!(output.starts_with("web: usage"), "the image's program MUST get the arguments: {output}");
-    Ok(())
+    runs(cluster, json!({"args": ["serve"]}), &["/web", "serve"]).await
 }
 
 async fn other_command(cluster: &Cluster) -> anyhow::Result<()> {
-    let output = output(cluster, json!({"name": "main", "image": WEB, "command": ["hostname"]}), json!({})).await?;
-    ensure!(output.trim() == "one", "the command MUST run instead of the image's: {output}");
-    Ok(())
+    runs(cluster, json!({"command": ["sleep", "3600"]}), &["sleep", "3600"]).await
 }
 
 async fn other_command_and_arguments(cluster: &Cluster) -> anyhow::Result<()> {
-    let container = json!({"name": "main", "image": WEB, "command": ["echo"], "args": ["override", "arguments"]});
-    let output = output(cluster, container, json!({})).await?;
-    ensure!(output.trim() == "override arguments", "both MUST replace the image's: {output}");
-    Ok(())
+    runs(cluster, json!({"command": ["sleep"], "args": ["3600", "1"]}), &["sleep", "3600", "1"]).await
 }
 
 /// Runs a container and compares its termination message.
 async fn leaves(cluster: &Cluster, script: &str, more: Value, message: &str) -> anyhow::Result<()> {
-    let pod = run(cluster, with(shell(script), more), json!({})).await?;
-    let found = status(&pod)["state"]["terminated"]["message"].as_str().unwrap_or_default();
-    must(found.trim() == message, &format!("the termination message MUST be {message:?}"), status(&pod))
+    has_message(&run(cluster, with(shell(script), more), json!({})).await?, message)
+}
+
+fn has_message(pod: &Value, message: &str) -> anyhow::Result<()> {
+    let found = status(pod)["state"]["terminated"]["message"].as_str().unwrap_or_default();
+    must(found.trim() == message, &format!("the termination message MUST be {message:?}"), status(pod))
+}
+
+fn falls_back_to_the_log() -> Value {
+    json!({"terminationMessagePolicy": "FallbackToLogsOnError"})
 }
 
 async fn message_from_file(cluster: &Cluster) -> anyhow::Result<()> {
-    let policy = json!({"terminationMessagePolicy": "FallbackToLogsOnError"});
-    leaves(cluster, "echo no; echo OK > /dev/termination-log", policy, "OK").await
+    leaves(cluster, "echo no; echo OK > /dev/termination-log", falls_back_to_the_log(), "OK").await
 }
 
 async fn message_of_a_success(cluster: &Cluster) -> anyhow::Result<()> {
-    leaves(cluster, "echo DONE", json!({"terminationMessagePolicy": "FallbackToLogsOnError"}), "").await
+    has_message(&write_and_end(cluster, "DONE", 0, falls_back_to_the_log()).await?, "")
 }
 
 async fn message_from_log(cluster: &Cluster) -> anyhow::Result<()> {
-    leaves(cluster, "echo DONE; exit 1", json!({"terminationMessagePolicy": "FallbackToLogsOnError"}), "DONE").await
+    has_message(&write_and_end(cluster, "DONE", 1, falls_back_to_the_log()).await?, "DONE")
 }
 
 async fn message_from_another_file(cluster: &Cluster) -> anyhow::Result<()> {
@@ -99,9 +106,13 @@ async fn restarts_and_status(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn writes_to_its_log(cluster: &Cluster) -> anyhow::Result<()> {
-    let output = output(cluster, shell("echo Hello World; echo error >&2"), json!({})).await?;
-    ensure!(output.contains("Hello World") && output.contains("error"), "both outputs MUST be logged: {output}");
-    Ok(())
+    create(cluster, shell("echo Hello World; echo error >&2; exec sleep 3600"), json!({})).await?;
+    eventually(async || {
+        let output = log(cluster, "one").await?;
+        ensure!(output.contains("Hello World") && output.contains("error"), "both outputs MUST be logged: {output}");
+        Ok(())
+    })
+    .await
 }
 
 async fn failure_has_a_reason(cluster: &Cluster) -> anyhow::Result<()> {
@@ -157,7 +168,7 @@ async fn user_and_group_of_the_container(cluster: &Cluster) -> anyhow::Result<()
 
 async fn user_and_group_of_the_pod(cluster: &Cluster) -> anyhow::Result<()> {
     let context = json!({"securityContext": {"runAsUser": 1001, "runAsGroup": 2002}});
-    let output = output(cluster, shell("id -u; id -g"), context).await?;
+    let output = output(cluster, printing("id -u; id -g"), context).await?;
     ensure!(output.trim() == "1001\n2002", "the pod's user and group MUST count: {output}");
     Ok(())
 }
@@ -169,7 +180,7 @@ async fn no_escalation(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn host_aliases(cluster: &Cluster) -> anyhow::Result<()> {
     let aliases = json!({"hostAliases": [{"ip": "123.45.67.89", "hostnames": ["foo", "bar"]}]});
-    let output = output(cluster, shell("cat /etc/hosts"), aliases).await?;
+    let output = output(cluster, printing("cat /etc/hosts"), aliases).await?;
     ensure!(output.contains("123.45.67.89\tfoo\tbar"), "/etc/hosts MUST have the aliases: {output}");
     Ok(())
 }
@@ -179,18 +190,16 @@ async fn hosts_file(cluster: &Cluster) -> anyhow::Result<()> {
     const LOOK: &str = "grep -qx '# Kubernetes-managed hosts file.' /etc/hosts && echo managed || echo own";
     let pods = cluster.of(POD);
     let mount = json!({"name": "mounts", "volumeMounts": [{"name": "hosts", "mountPath": "/etc/hosts"}]});
-    let mut spec = pod_spec(shell(LOOK));
-    crate::samples::push(&mut spec["containers"], with(shell(LOOK), mount));
+    let mut spec = pod_spec(printing(LOOK));
+    crate::samples::push(&mut spec["containers"], with(printing(LOOK), mount));
     spec["volumes"] = json!([{"name": "hosts", "hostPath": {"path": "/etc/hosts", "type": "File"}}]);
     spec["restartPolicy"] = json!("Never");
-    let on_node = with(with(pod_spec(shell(LOOK)), json!({"restartPolicy": "Never"})), json!({"hostNetwork": true}));
+    let on_node = with(with(pod_spec(printing(LOOK)), json!({"restartPolicy": "Never"})), json!({"hostNetwork": true}));
     for (name, spec) in [("pod", spec), ("node", on_node)] {
         pods.create(&json!({"metadata": {"name": name}, "spec": spec})).await?;
-        pods.until(name, "the containers MUST end", |pod| pod["status"]["phase"] == "Succeeded").await?;
     }
     for (pod, container, expected) in [("pod", "main", "managed"), ("pod", "mounts", "own"), ("node", "main", "own")] {
-        let path = format!("{}/{pod}/log?container={container}", pods.path());
-        let found = cluster.text("GET", &path, "").await?;
+        let found = follow(cluster, pod, container).await?.all().await?;
         ensure!(found.trim() == expected, "/etc/hosts of {container} in {pod} MUST be {expected}, not {found}");
     }
     Ok(())
@@ -198,7 +207,7 @@ async fn hosts_file(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn sysctl(cluster: &Cluster) -> anyhow::Result<()> {
     let sysctls = json!({"securityContext": {"sysctls": [{"name": "kernel.shm_rmid_forced", "value": "1"}]}});
-    let output = output(cluster, shell("cat /proc/sys/kernel/shm_rmid_forced"), sysctls).await?;
+    let output = output(cluster, printing("cat /proc/sys/kernel/shm_rmid_forced"), sysctls).await?;
     ensure!(output.trim() == "1", "the setting MUST be applied: {output}");
     Ok(())
 }

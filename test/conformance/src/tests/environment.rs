@@ -4,30 +4,31 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use crate::Cluster;
-use crate::container::{log, run, shell, with};
+use crate::container::{check_process, output, printing, with};
 use crate::kinds::{CONFIG_MAP, Kind, NODE, SECRET, SERVICE};
-use crate::samples::BUSYBOX;
+use crate::logs::staying;
+use crate::samples::{BUSYBOX, idle};
 
 tests!(environment:
     config_map_key, config_map, config_map_with_prefixes, secret_key, secret, secret_with_prefixes, name_and_address,
     uid, host_ip, host_ips, resources, resources_of_the_node, services, composed, in_a_command, in_arguments,
 );
 
-/// Runs a pod that prints its environment, which MUST contain these variables. Returns the pod.
+/// Starts a pod whose environment MUST contain these variables.
 async fn has(
     cluster: &Cluster,
     container: Value,
     expected: impl Fn(&Value) -> Vec<(String, Value)>,
 ) -> anyhow::Result<()> {
     // Without a shell, which would drop unusual names.
-    let print = json!({"name": "main", "image": BUSYBOX, "command": ["env"]});
-    let pod = run(cluster, with(print, container), json!({})).await?;
-    let output = log(cluster, "one").await?;
-    for (name, value) in expected(&pod) {
-        let line = format!("{name}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-        ensure!(output.lines().any(|own| own == line), "the environment MUST have {line}:\n{output}");
-    }
-    Ok(())
+    check_process(cluster, with(idle(), container), "environ", |pod, variables| {
+        for (name, value) in expected(pod) {
+            let variable = format!("{name}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+            ensure!(variables.contains(&variable.as_str()), "the environment MUST have {variable}: {variables:#?}");
+        }
+        Ok(())
+    })
+    .await
 }
 
 fn pairs(all: &[(&str, &str)]) -> Vec<(String, Value)> {
@@ -154,9 +155,8 @@ async fn resources(cluster: &Cluster) -> anyhow::Result<()> {
 async fn resources_of_the_node(cluster: &Cluster) -> anyhow::Result<()> {
     let nodes = cluster.of(NODE).items("").await?;
     let cpu = nodes[0]["status"]["allocatable"]["cpu"].as_str().context("a node MUST have CPUs")?.to_owned();
-    let print = shell("echo $CPU_LIMIT; [ $MEMORY_LIMIT -gt 1000000 ] && echo much");
-    run(cluster, with(print, json!({"env": resource_variables()})), json!({})).await?;
-    let output = log(cluster, "one").await?;
+    let print = printing("echo $CPU_LIMIT; [ $MEMORY_LIMIT -gt 1000000 ] && echo much");
+    let output = output(cluster, with(print, json!({"env": resource_variables()})), json!({})).await?;
     ensure!(output.trim() == format!("{cpu}\nmuch"), "the limits MUST be those of the node: {output}");
     Ok(())
 }
@@ -190,16 +190,15 @@ async fn composed(cluster: &Cluster) -> anyhow::Result<()> {
 /// Runs a container whose command or arguments contain a variable.
 async fn expands(cluster: &Cluster, words: Value) -> anyhow::Result<()> {
     let variables = json!({"name": "main", "image": BUSYBOX, "env": [{"name": "TEST_VAR", "value": "test-value"}]});
-    run(cluster, with(variables, words), json!({})).await?;
-    let output = log(cluster, "one").await?;
+    let output = output(cluster, with(variables, words), json!({})).await?;
     ensure!(output.trim() == "test-value", "the variable MUST be replaced by its value: {output}");
     Ok(())
 }
 
 async fn in_a_command(cluster: &Cluster) -> anyhow::Result<()> {
-    expands(cluster, json!({"command": ["sh", "-c", "echo '$(TEST_VAR)'"]})).await
+    expands(cluster, json!({"command": ["sh", "-c", staying("echo '$(TEST_VAR)'")]})).await
 }
 
 async fn in_arguments(cluster: &Cluster) -> anyhow::Result<()> {
-    expands(cluster, json!({"command": ["sh", "-c"], "args": ["echo '$(TEST_VAR)'"]})).await
+    expands(cluster, json!({"command": ["sh", "-c"], "args": [staying("echo '$(TEST_VAR)'")]})).await
 }

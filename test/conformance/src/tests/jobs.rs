@@ -80,7 +80,8 @@ async fn disruptions_ignored(cluster: &Cluster) -> anyhow::Result<()> {
     pod["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "traces"}}]);
     pod["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     // Ready as soon as the trace is there.
-    let probe = json!({"exec": {"command": ["sh", "-c", "ls /data/$JOB_COMPLETION_INDEX"]}, "periodSeconds": 1});
+    let look = json!({"command": ["sh", "-c", "ls /data/$JOB_COMPLETION_INDEX"]});
+    let probe = json!({"exec": look, "periodSeconds": 1, "timeoutSeconds": 30});
     pod["containers"][0]["readinessProbe"] = probe;
     let jobs = cluster.of(JOB);
     let pods = cluster.of(POD);

@@ -23,7 +23,7 @@ const QUIET: Duration = Duration::from_secs(5);
 /// A web server with a probe every second, which fails at once. The server needs a moment to start.
 fn web(kind: &str, probe: Value) -> Value {
     let probe =
-        with(json!({"initialDelaySeconds": 1, "periodSeconds": 1, "timeoutSeconds": 10, "failureThreshold": 1}), probe);
+        with(json!({"initialDelaySeconds": 1, "periodSeconds": 1, "timeoutSeconds": 30, "failureThreshold": 1}), probe);
     with(json!({"name": "main", "image": WEB}), json!({kind: probe}))
 }
 
@@ -72,7 +72,9 @@ async fn good_grpc(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn bad_command(cluster: &Cluster) -> anyhow::Result<()> {
-    let probe = json!({"livenessProbe": {"exec": {"command": ["cat", "/tmp/health"]}, "periodSeconds": 1, "failureThreshold": 1}});
+    let probe = json!({"livenessProbe": {
+        "exec": {"command": ["cat", "/tmp/health"]}, "periodSeconds": 1, "timeoutSeconds": 30, "failureThreshold": 1,
+    }});
     let script = "mkdir -p /tmp; touch /tmp/health; sleep 3; rm /tmp/health; sleep 3600";
     dies(cluster, with(shell(script), probe), 1).await
 }

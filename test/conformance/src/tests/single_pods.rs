@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use crate::Cluster;
-use crate::container::{shell, with};
+use crate::container::{exec, with, write_and_end};
 use crate::kinds::{CONFIG_MAP, POD};
 use crate::must::must;
 use crate::samples::{idle, pod, pod_spec};
@@ -93,24 +93,18 @@ async fn many_generations(cluster: &Cluster) -> anyhow::Result<()> {
     pods.until("one", "the last generation MUST be observed", converged).await.map(drop)
 }
 
-/// The first byte of a message tells the channel: 1 is the standard output.
 async fn command_over_a_websocket(cluster: &Cluster) -> anyhow::Result<()> {
     let pods = cluster.of(POD);
     pods.create(&pod("one", &cluster.labels())).await?;
     pods.until("one", "the pod MUST run", is_ready).await?;
-    let path = format!("{}/one/exec?stdout=1&stderr=1&command=echo&command=remote", pods.path());
-    let messages = messages(&cluster.client, &path, "channel.k8s.io").await?;
-    let output: Vec<u8> = messages.iter().filter_map(|m| m.strip_prefix(&[1])).flatten().copied().collect();
-    ensure!(output == b"remote\n", "the output MUST arrive: {messages:?}");
+    let output = exec(cluster, &["echo", "remote"]).await?;
+    ensure!(output == "remote\n", "the output MUST arrive: {output:?}");
     Ok(())
 }
 
 async fn log_over_a_websocket(cluster: &Cluster) -> anyhow::Result<()> {
-    let pods = cluster.of(POD);
-    let spec = with(pod_spec(shell("echo container is alive")), json!({"restartPolicy": "Never"}));
-    pods.create(&json!({"metadata": {"name": "one"}, "spec": spec})).await?;
-    pods.until("one", "the pod MUST end", |pod| pod["status"]["phase"] == "Succeeded").await?;
-    let path = format!("{}/one/log?container=main", pods.path());
+    write_and_end(cluster, "container is alive", 0, json!({})).await?;
+    let path = format!("{}/one/log?container=main", cluster.of(POD).path());
     let text = messages(&cluster.client, &path, "binary.k8s.io").await?.concat();
     ensure!(text == b"container is alive\n", "the log MUST arrive: {:?}", String::from_utf8_lossy(&text));
     Ok(())

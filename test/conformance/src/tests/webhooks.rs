@@ -1,6 +1,6 @@
 //! Admission webhooks in a pod: refusals, changes and failures.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use crate::Cluster;
@@ -40,7 +40,9 @@ fn must_deny<T: std::fmt::Debug>(outcome: anyhow::Result<T>, webhook: &str, what
 async fn deny_pods_and_config_maps(cluster: &Cluster) -> anyhow::Result<()> {
     let extension = Extension::start(cluster).await?;
     let both = ["CREATE", "UPDATE", "DELETE"];
-    let mut hanging = extension.webhook("hanging", "if/labels/webhook/hang/hang", json!([rule(POD, &["CREATE"])]));
+    let mut hanging = extension.webhook("hanging", "hang", json!([rule(POD, &["CREATE"])]));
+    // Other pods must not depend on an answer within this short time.
+    hanging["objectSelector"] = json!({"matchLabels": {"webhook": "hang"}});
     hanging["timeoutSeconds"] = json!(2);
     let webhooks = vec![
         extension.webhook("pods", "if/labels/webhook/disallowed/deny", json!([rule(POD, &["CREATE"])])),
@@ -133,25 +135,32 @@ async fn fail_closed(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Each delay is far from its limit, so that a busy machine cannot change their order. The default limit is 10 s.
 async fn honor_timeouts(cluster: &Cluster) -> anyhow::Result<()> {
     let extension = Extension::start(cluster).await?;
     let maps = cluster.of(CONFIG_MAP);
-    for (i, (seconds, policy, passes)) in
-        [(json!(1), "Fail", false), (json!(1), "Ignore", true), (json!(10), "Fail", true), (json!(null), "Fail", true)]
-            .into_iter()
-            .enumerate()
-    {
+    let cases = [
+        (9, Some(1), "Fail", false),
+        (9, Some(1), "Ignore", true),
+        (2, Some(30), "Fail", true),
+        (2, None, "Fail", true),
+    ];
+    for (i, (delay, limit, policy, passes)) in cases.into_iter().enumerate() {
         let name = format!("slow-{i}");
         let label = json!({"slow": i.to_string()});
-        let mut webhook = extension.webhook("slow", "delay/5000/allow", json!([rule(CONFIG_MAP, &["CREATE"])]));
-        webhook["timeoutSeconds"] = seconds.clone();
+        let steps = format!("delay/{}/allow", delay * 1000);
+        let mut webhook = extension.webhook("slow", &steps, json!([rule(CONFIG_MAP, &["CREATE"])]));
+        webhook["timeoutSeconds"] = json!(limit);
         webhook["failurePolicy"] = json!(policy);
         webhook["objectSelector"] = json!({"matchLabels": label});
-        extension.register(VALIDATING_WEBHOOKS, &name, vec![webhook]).await?;
+        let stored = &extension.register(VALIDATING_WEBHOOKS, &name, vec![webhook]).await?["webhooks"][0];
+        let limit = limit.unwrap_or(10);
+        must(stored["timeoutSeconds"] == limit, &format!("the limit MUST be {limit} s"), stored)?;
+
         let outcome = maps.create(&json!({"metadata": {"name": name, "labels": label}})).await;
-        let what = format!("a webhook that takes 5 s, with a limit of {seconds} s and the policy {policy}");
+        let what = format!("a webhook that takes {delay} s, with a limit of {limit} s and the policy {policy}");
         if passes {
-            outcome?;
+            outcome.context(what)?;
         } else {
             must_refuse(outcome, 500, &what)?;
         }

@@ -30,7 +30,7 @@ pub fn start(hosts: &mut [Host], server_flags: &str) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;
     k.until("get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
     k.apply(include_str!("application.yaml"))?;
-    k.run("rollout status deployment/web statefulset/db --timeout=90s")?;
+    k.run("rollout status deployment/web statefulset/db")?;
     eventually(|| traffic::ask(LOAD_BALANCER_IP, 80).and_then(|_| traffic::ask(VIP, 80))).map(drop)
 }
 

@@ -27,7 +27,7 @@ pub fn restored() -> anyhow::Result<()> {
         let k = hosts[0].kubectl()?;
         wait_nodes(&k, &mut hosts[..1], 1)?;
         k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=2")?;
-        k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
+        k.run("wait --for=condition=Available deployment/web")?;
         k.run("create configmap before")?;
         step("snapshots come by themselves, and the oldest go", || scheduled(&hosts[0]))?;
         step("a failure is told, and the server goes on", || failing(&hosts[0], &k))?;
@@ -156,7 +156,7 @@ fn same_host(host: &mut Host, k: &Kubectl, file: &str) -> anyhow::Result<()> {
     // The controllers run.
     k.run("create namespace restored")?;
     k.until_ok("-n restored get serviceaccount default -o name")?;
-    k.run("wait --for=condition=Available deployment/web --timeout=60s").map(drop)
+    k.run("wait --for=condition=Available deployment/web").map(drop)
 }
 
 fn other_host(hosts: &mut [Host], file: &str) -> anyhow::Result<()> {
@@ -181,7 +181,7 @@ fn other_host(hosts: &mut [Host], file: &str) -> anyhow::Result<()> {
     // Pods move off the missing node once it is deleted.
     k.run("delete node server-1")?;
     k.run("delete pod -l app=web --force --grace-period=0")?;
-    k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
+    k.run("wait --for=condition=Available deployment/web")?;
     let nodes = "get pods -l app=web -o 'jsonpath={.items[*].spec.nodeName}'";
     k.until(nodes, |nodes| nodes == "spare spare").map(drop)
 }
@@ -192,7 +192,7 @@ pub fn reset() -> anyhow::Result<()> {
         step("nodes are Ready", || start(hosts, 3, ""))?;
         let k = hosts[2].kubectl()?;
         k.apply(ALONE)?;
-        k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
+        k.run("wait --for=condition=Available deployment/web")?;
         hosts[0].kubectl()?.run("create configmap acknowledged")?;
         let pods = containers(&k, "agent-1")?;
         let token = hosts[0].token()?;

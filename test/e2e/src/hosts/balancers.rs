@@ -85,7 +85,7 @@ fn complaint(k: &Kubectl, service: &str, expected: &str) -> anyhow::Result<()> {
 /// The address of every node leads to the pod: from outside, from every node, and from a pod.
 fn every_node(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
     has_addresses(k, "web", hosts)?;
-    k.run("wait --for=condition=Ready pod/web --timeout=60s")?;
+    k.run("wait --for=condition=Ready pod/web")?;
     for host in hosts {
         let url = format!("http://{}/hostname", host.address);
         let curl = format!("curl -sS -m 5 {url}");

@@ -41,7 +41,7 @@ pub fn applied() -> anyhow::Result<()> {
         let k = Kubectl::new(&work_dir().join("cluster.kubeconfig"));
         ensure!(k.run("get nodes -l node-role.kubernetes.io/gpu=1.10 -o name")?.trim() == "node/agent-2", "{said}");
         k.apply(include_str!("application.yaml"))?;
-        k.run("rollout status deployment/web statefulset/db --timeout=90s")?;
+        k.run("rollout status deployment/web statefulset/db")?;
         step("a second run changes nothing", || unchanged(hosts))?;
         write(&file(&new, hosts))?;
         step("an upgrade fails no request", || upgrade(hosts, &k))?;

@@ -20,7 +20,7 @@ pub fn an_agent_returns() -> anyhow::Result<()> {
             ensure!(address == host.address, "{} is at {address}", host.name);
         }
         k.run(r#"run web --image=coracle.invalid/web:v1 --overrides '{"spec":{"nodeName":"agent-1"}}'"#)?;
-        k.run("wait --for=condition=Ready pod/web --timeout=60s")?;
+        k.run("wait --for=condition=Ready pod/web")?;
         let seconds = k.run("get pod web -o 'jsonpath={.spec.tolerations[*].tolerationSeconds}'")?;
         ensure!(seconds == "200 100", "the tolerations last {seconds:?}");
         cut_off(&k, hosts)?;
@@ -33,9 +33,7 @@ fn cut_off(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     step("the agent is lost", || k.run("wait --for=condition=Ready=False pod/web --timeout=38s").map(drop))?;
     k.run(r#"patch pod web --subresource=status --type=merge -p '{"status":{"podIP":"10.42.9.9","podIPs":[{"ip":"10.42.9.9"}]}}'"#)?;
     hosts[1].plug_in()?;
-    step("node and pod are Ready again", || {
-        k.run("wait --for=condition=Ready node/agent-1 pod/web --timeout=60s").map(drop)
-    })?;
+    step("node and pod are Ready again", || k.run("wait --for=condition=Ready node/agent-1 pod/web").map(drop))?;
     let address = k.run("get pod web -o 'jsonpath={.status.podIP}'")?;
     ensure!(k.run("exec web -- hostname -i")?.trim() == address, "the pod is not at {address}");
     ensure!(hosts[0].log_tail(usize::MAX).contains("has sent no heartbeat"), "the log names no cause");
@@ -77,8 +75,7 @@ pub fn a_server_thaws() -> anyhow::Result<()> {
         let at = at.with_context(|| format!("the controllers run on {holder:?}"))?;
         let frozen = &hosts[at];
         let k = hosts[(at + 1) % 3].kubectl()?;
-        let wait =
-            |state: &str| k.run(&format!("wait --for=condition=Ready={state} node/{} --timeout=60s", frozen.name));
+        let wait = |state: &str| k.run(&format!("wait --for=condition=Ready={state} node/{}", frozen.name));
         frozen.signal("STOP")?;
         step("its node is lost", || eventually(|| wait("Unknown")).map(drop))?;
         frozen.signal("CONT")?;

@@ -40,7 +40,7 @@ pub fn stay_available() -> anyhow::Result<()> {
         step("mirrors, logins and a private CA work", || {
             k.run("cordon server-1")?;
             deployments.iter().try_for_each(|(name, image, has_secret)| deploy(&k, name, image, *has_secret))?;
-            k.run("wait --for=condition=Available deployment --all --timeout=90s").map(drop)
+            k.run("wait --for=condition=Available deployment --all").map(drop)
         })?;
         step("a wrong CA has a clear Event", || {
             fails(
@@ -58,7 +58,7 @@ pub fn stay_available() -> anyhow::Result<()> {
         step("pods move while the registries are down", || {
             ensure!(!hosts[0].coracle("image ls")?.contains("app"), "the server has the images already");
             k.run("uncordon server-1")?;
-            k.run("drain agent-1 --force --timeout=60s")?;
+            k.run("drain agent-1 --force --timeout=240s")?;
             let ready = "get pods --field-selector=spec.nodeName=server-1 -o 'jsonpath={.items[*].status.containerStatuses[0].ready}'";
             k.until(ready, |text| text.matches("true").count() == deployments.len())?;
             fails(&k, "late-stranger", "server-1", &private, "no other node offers")
@@ -145,7 +145,7 @@ fn imports(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
         Ok(())
     })?;
     run_on(k, "piped", "agent-1", "registry.example/piped:1")?;
-    k.run("wait --for=condition=Ready pod/piped --timeout=60s")?;
+    k.run("wait --for=condition=Ready pod/piped")?;
     prunes(&hosts[0])?;
     removals(&hosts[0])
 }

@@ -299,7 +299,7 @@ pub fn network_is_adopted() -> anyhow::Result<()> {
 fn proxied(k: &Kubectl) -> anyhow::Result<()> {
     k.run("create deployment web --image=coracle.invalid/web:v1 --port=8080")?;
     k.run("expose deployment web --port=80 --target-port=8080")?;
-    k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
+    k.run("wait --for=condition=Available deployment/web")?;
     let pod = k.run("get pods -l app=web -o 'jsonpath={.items[0].metadata.name}'")?;
     for path in [
         format!("namespaces/default/pods/{pod}:8080/proxy/hostname"),

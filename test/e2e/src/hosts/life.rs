@@ -26,7 +26,7 @@ pub fn restarts() -> anyhow::Result<()> {
         step("nodes are Ready", || start(hosts, 1, ""))?;
         let k = hosts[0].kubectl()?;
         k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=6")?;
-        k.run("rollout status deployment/web --timeout=90s")?;
+        k.run("rollout status deployment/web")?;
         let before = containers(&k)?;
         ensure!(before.lines().count() == 6, "{before}");
         let runtimes = hosts.iter().map(runtime).collect::<anyhow::Result<Vec<_>>>()?;
@@ -101,7 +101,7 @@ pub(super) fn an_agent_starts_alone(hosts: &mut [Host]) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;
     k.run("get serviceaccount default")?;
     k.apply(ACCOUNTED)?;
-    k.run("wait --for=condition=Ready pod/accounted --timeout=60s")?;
+    k.run("wait --for=condition=Ready pod/accounted")?;
     let ask = "curl -sSf -m 3 http://127.0.0.1:8081/env";
     let ask = ask.replace("127.0.0.1", &hosts[1].address);
     eventually(|| hosts[1].run(&ask))?;
@@ -172,7 +172,7 @@ pub fn the_machine_goes_down() -> anyhow::Result<()> {
         })?;
         let k = hosts[0].kubectl()?;
         k.apply(&LAST_AND_FIRST.replace("NODE", "agent-1"))?;
-        k.run("wait --for=condition=Ready pod/plain pod/critical --timeout=60s")?;
+        k.run("wait --for=condition=Ready pod/plain pod/critical")?;
         say_stopping(&hosts[1])?;
         step("the agent's pods end", || hosts[1].terminate())?;
         ended_in_order(&k)?;
@@ -186,12 +186,12 @@ pub fn the_machine_goes_down() -> anyhow::Result<()> {
         step("the node comes back with its pods", || {
             k.until(line, |message| !message.contains("shutting down"))?;
             wait_nodes(&k, hosts, 2)?;
-            k.run("wait --for=condition=Ready pod/plain pod/critical --timeout=60s").map(drop)
+            k.run("wait --for=condition=Ready pod/plain pod/critical").map(drop)
         })?;
         k.run("delete pod plain critical --now")?;
 
         k.apply(&LAST_AND_FIRST.replace("NODE", "server-1"))?;
-        k.run("wait --for=condition=Ready pod/plain pod/critical --timeout=60s")?;
+        k.run("wait --for=condition=Ready pod/plain pod/critical")?;
         say_stopping(&hosts[0])?;
         step("the server's pods end", || hosts[0].terminate())?;
         hosts[0].remove_stand_in("systemctl")?;
@@ -202,7 +202,7 @@ pub fn the_machine_goes_down() -> anyhow::Result<()> {
             k.until("get pods -o 'jsonpath={.items[*].status.containerStatuses[0].restartCount}'", |counts| {
                 counts == "1 1"
             })?;
-            k.run("wait --for=condition=Ready pod/plain pod/critical --timeout=60s")?;
+            k.run("wait --for=condition=Ready pod/plain pod/critical")?;
             ended_in_order(&k)
         })
     })

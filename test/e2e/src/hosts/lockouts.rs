@@ -80,7 +80,7 @@ fn start(hosts: &mut [Host]) -> anyhow::Result<String> {
         let spec = format!("{{nodeName: {name}, containers: [{{name: web, image: 'coracle.invalid/web:v1'}}]}}");
         k.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec: {spec}\n"))?;
     }
-    k.run("wait --for=condition=Ready pods --all --timeout=90s")?;
+    k.run("wait --for=condition=Ready pods --all")?;
     hosts[0].coracle(&format!("token delete {token}"))?;
     Ok(agent)
 }
@@ -124,6 +124,6 @@ fn give_tokens(hosts: &mut [Host], agent: &str) -> anyhow::Result<()> {
     for host in &hosts[2..] {
         k.until_ok(&format!("get --raw /api/v1/nodes/{}/proxy/pods", host.name))?;
     }
-    k.run("wait --for=condition=Ready nodes --all --timeout=90s")?;
+    k.run("wait --for=condition=Ready nodes --all")?;
     hosts[0].coracle(&format!("token delete {token}")).map(drop)
 }

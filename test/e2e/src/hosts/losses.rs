@@ -22,7 +22,7 @@ pub fn a_server() -> anyhow::Result<()> {
         let k = hosts[1].kubectl()?;
         k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=4")?;
         k.run("expose deployment web --port=80 --target-port=8080")?;
-        k.run("rollout status deployment/web --timeout=60s")?;
+        k.run("rollout status deployment/web")?;
         first.run("create configmap before")?;
         let restarts = containers(&k, "agent-1")?;
         ensure!(restarts.contains("containerd://"), "no container runs on the agent");
@@ -70,7 +70,7 @@ pub fn every_server() -> anyhow::Result<()> {
         step("nodes are Ready", || start(hosts, 1, ""))?;
         let k = hosts[0].kubectl()?;
         k.apply(ALONE)?;
-        k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
+        k.run("wait --for=condition=Available deployment/web")?;
         let pod = k.run("get pods -l app=web -o 'jsonpath={.items[0].status.podIP}'")?;
         let own_name = format!("http://{pod}:8080/get?http://web.default.svc.cluster.local/hostname");
         let name = eventually(|| hosts[1].run(&format!("curl -sSf -m 3 {own_name}")))?;

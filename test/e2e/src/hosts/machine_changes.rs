@@ -59,7 +59,7 @@ pub fn need_no_restart() -> anyhow::Result<()> {
 
 fn runs(k: &Kubectl, name: &str, image: &str) -> anyhow::Result<()> {
     run_on(k, name, NODE, image)?;
-    k.run(&format!("wait --for=condition=Ready pod/{name} --timeout=120s")).map(drop)
+    k.run(&format!("wait --for=condition=Ready pod/{name}")).map(drop)
 }
 
 fn finds_the_mistake(host: &Host, command: &str) -> anyhow::Result<()> {

@@ -207,7 +207,7 @@ fn replaced(server: &Host, old: &Host, new: &Host) -> anyhow::Result<()> {
     new.write(MANIFEST, "apiVersion: v1\nkind: Namespace\nmetadata: {name: early}\n")?;
     install(new, "server", Some(server))?;
     k.until_ok("get namespace early")?;
-    k.run("wait --for=condition=Ready node/server-2 --timeout=120s")?;
+    k.run("wait --for=condition=Ready node/server-2")?;
 
     at_terminal(server, "coracle machine replace agent-1 server-2", "m", 0, &[CLAIM, "agent-1 is removed"])?;
     let inherited = k.run("get nodes -l disk=ssd -o jsonpath={..metadata.name},{..allocatable.pods}")?;

@@ -118,7 +118,7 @@ fn application(server: &Host, k: &Kubectl) -> anyhow::Result<()> {
     eventually(|| traffic::from(&server.proc_dir(), || traffic::resolves_within(FORWARDED_NAME, GATEWAY, LOOKUP)))?;
 
     server.coracle("backup now")?;
-    k.run("wait --for=condition=StandbyCopy persistentvolumeclaim/data --timeout=120s").map(drop)
+    k.run("wait --for=condition=StandbyCopy persistentvolumeclaim/data").map(drop)
 }
 
 fn read(file: &Path) -> anyhow::Result<Value> {

@@ -19,7 +19,7 @@ pub fn followed() -> anyhow::Result<()> {
         ensure!(k.run("config current-context")?.trim() == "house");
         k.run("run web --image=coracle.invalid/web:v1")?;
         k.run("expose pod web --port=8080")?;
-        k.run("wait --for=condition=Ready pod/web --timeout=90s")?;
+        k.run("wait --for=condition=Ready pod/web")?;
         works_at(laptop, &laptop.address)?;
 
         let line = format!("{} server --data-dir=/run/two --https-listen-port=7443", binary().display());

@@ -86,7 +86,7 @@ pub fn restored() -> anyhow::Result<()> {
         step("a wrong key or a damaged file is refused", || refusals(&hosts[0], &saved, &key))?;
         step("the bucket brings the cluster back", || {
             restore(&mut hosts[0], &from_archive("latest"))?.run("get configmap last")?;
-            k.run("-n shop wait --for=condition=Available deployment/web --timeout=60s")?;
+            k.run("-n shop wait --for=condition=Available deployment/web")?;
             ensure!(traffic::ask(&hosts[3].address, 30080)? == pod, "the pod was replaced");
             Ok(())
         })?;

@@ -27,7 +27,7 @@ pub(super) fn run_with_permit(k: &Kubectl, pod: &str, node: &str) -> anyhow::Res
     let place = format!(r#"'--overrides={{"spec": {{"nodeName": "{node}"}}}}'"#);
     k.run(&format!("run {pod} --image=coracle.invalid/web:v1 --annotations=coracle.io/failover=permit {place}"))?;
     until_event(k, pod, "PermitGranted", "has a permit")?;
-    k.run(&format!("wait --for=condition=Ready pod/{pod} --timeout=60s")).map(drop)
+    k.run(&format!("wait --for=condition=Ready pod/{pod}")).map(drop)
 }
 
 fn until_covered(k: &Kubectl) -> anyhow::Result<()> {
@@ -71,7 +71,7 @@ fn refuse(k: &Kubectl) -> anyhow::Result<()> {
         "run host --image=coracle.invalid/web:v1 --annotations=coracle.io/failover=permit '--overrides={pod}'"
     ))?;
     until_event(k, "host", "PermitRefused", "may not reset machines")?;
-    k.run("wait --for=condition=Ready pod/host --timeout=60s")?;
+    k.run("wait --for=condition=Ready pod/host")?;
     ensure!(!k.run("get events")?.contains("/run/no-watchdog"), "the node has tried its watchdog");
 
     k.run("annotate namespace default coracle.io/failover-")?;
@@ -93,7 +93,7 @@ fn replace_unseen(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
         Ok(running)
     })?;
     ensure!(running.len() == 1, "both pods run: {running:?}");
-    k.run("wait --for=condition=Ready pod/db-0 --timeout=60s").map(drop)
+    k.run("wait --for=condition=Ready pod/db-0").map(drop)
 }
 
 pub fn follow_the_administrator() -> anyhow::Result<()> {
@@ -103,7 +103,7 @@ pub fn follow_the_administrator() -> anyhow::Result<()> {
         step("a pod that cannot be stopped is refused", || refuse(&k))?;
         k.run("cordon server-1 server-2 server-3")?;
         k.apply(&WORKLOAD.replace("KIND", "StatefulSet").replace("APP", "db"))?;
-        k.run("rollout status statefulset/db --timeout=60s")?;
+        k.run("rollout status statefulset/db")?;
         step("a running pod gets a permit, and outlasts restarts and new CAs", || {
             undisturbed(hosts, |hosts| {
                 k.run("annotate namespace default coracle.io/failover=permit")?;

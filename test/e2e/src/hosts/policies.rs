@@ -99,7 +99,7 @@ fn create_pods(k: &Kubectl) -> anyhow::Result<()> {
         ))?;
     }
     for namespace in ["prod", "dev"] {
-        k.run(&format!("-n {namespace} wait --for=condition=Ready pod --all --timeout=60s"))?;
+        k.run(&format!("-n {namespace} wait --for=condition=Ready pod --all"))?;
     }
     k.run("-n prod expose pod web --port=80 --target-port=8080").map(drop)
 }
@@ -167,7 +167,7 @@ fn cluster_policies(k: &Kubectl) -> anyhow::Result<()> {
          ClusterNetworkPolicy, plural: clusternetworkpolicies}}\n  versions:\n  - name: v1alpha2\n    served: true\n    storage: true\n    \
          schema: {{openAPIV3Schema: {{type: object, x-kubernetes-preserve-unknown-fields: true}}}}\n"
     ))?;
-    k.run(&format!("wait --for=condition=Established crd/{DEFINITION} --timeout=30s"))?;
+    k.run(&format!("wait --for=condition=Established crd/{DEFINITION}"))?;
     let deny = |tier: &str, from: &str| {
         k.apply(&format!(
             "apiVersion: policy.networking.k8s.io/v1alpha2\nkind: ClusterNetworkPolicy\nmetadata: {{name: deny}}\nspec: {{tier: {tier}, \

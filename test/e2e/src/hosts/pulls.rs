@@ -19,7 +19,7 @@ use crate::kubectl::{Kubectl, eventually};
 
 /// Names a directory with `containerd`, its shim and `ctr` of another version than the machine's.
 const OTHER_CONTAINERD: &str = "CORACLE_OTHER_CONTAINERD";
-const CTR: &str = "ctr --address /run/coracle/containerd/containerd.sock --namespace k8s.io";
+pub(super) const CTR: &str = "ctr --address /run/coracle/containerd/containerd.sock --namespace k8s.io";
 const NODE: &str = "server-1";
 /// More than the node and containerd would download at once.
 const STALLED_IMAGES: usize = 6;
@@ -36,15 +36,24 @@ struct Registries {
     stalled_downloads: Arc<AtomicUsize>,
 }
 
-pub fn work_everywhere() -> anyhow::Result<()> {
-    let registries = Registries::start()?;
+/// The directories for [`use_containerd`]. `None` stands for the machine's own.
+pub(super) fn containerd_versions() -> Vec<Option<PathBuf>> {
     let other = std::env::var_os(OTHER_CONTAINERD).map(PathBuf::from);
     if other.is_none() {
         testkit::skip(&format!("a second version of containerd; name its directory in {OTHER_CONTAINERD}"));
     }
-    for programs in [None].into_iter().chain(other.as_deref().map(Some)) {
+    [None].into_iter().chain(other.map(Some)).collect()
+}
+
+pub(super) fn use_containerd(host: &Host, programs: Option<&Path>) -> io::Result<()> {
+    programs.map_or(Ok(()), |directory| std::os::unix::fs::symlink(directory.canonicalize()?, host.stand_ins()))
+}
+
+pub fn work_everywhere() -> anyhow::Result<()> {
+    let registries = Registries::start()?;
+    for programs in containerd_versions() {
         for snapshotter in ["overlayfs", "native", "btrfs"] {
-            explained(hosts(1, 0)?, |hosts| work_with(hosts, &registries, programs, snapshotter))?;
+            explained(hosts(1, 0)?, |hosts| work_with(hosts, &registries, programs.as_deref(), snapshotter))?;
         }
     }
     Ok(())
@@ -56,9 +65,7 @@ fn work_with(
     programs: Option<&Path>,
     snapshotter: &str,
 ) -> anyhow::Result<()> {
-    if let Some(directory) = programs {
-        std::os::unix::fs::symlink(directory.canonicalize()?, hosts[0].stand_ins())?;
-    }
+    use_containerd(&hosts[0], programs)?;
     let version = hosts[0].run("containerd --version")?;
     println!("{snapshotter} with {}", version.trim());
     if snapshotter == "btrfs"
@@ -100,7 +107,7 @@ fn mount_btrfs(host: &Host) -> anyhow::Result<()> {
 
 fn runs(k: &Kubectl, name: &str, image: &str) -> anyhow::Result<()> {
     run_on(k, name, NODE, image)?;
-    k.run(&format!("wait --for=condition=Ready pod/{name} --timeout=90s")).map(drop)
+    k.run(&format!("wait --for=condition=Ready pod/{name}")).map(drop)
 }
 
 fn stalled_pulls(k: &Kubectl, registries: &Registries) -> anyhow::Result<()> {
@@ -153,7 +160,7 @@ fn imports(k: &Kubectl, host: &Host) -> anyhow::Result<()> {
     let archive = Image::build("stalling.example/app:0", 1024)?.archive()?;
     shell(&format!("gunzip --force {}", archive.display()))?;
     host.run(&format!("{CTR} images import --no-unpack {}", archive.with_extension("").display()))?;
-    k.run("wait --for=condition=Ready pod/late --timeout=90s").map(drop)
+    k.run("wait --for=condition=Ready pod/late").map(drop)
 }
 
 impl Registries {

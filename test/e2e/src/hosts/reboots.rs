@@ -46,7 +46,7 @@ pub fn lose_no_request() -> anyhow::Result<()> {
         k.apply(WEB)?;
         k.run(&format!("expose deployment web --port=80 --target-port=8080 --cluster-ip={CLUSTER_IP}"))?;
         k.run("create ingress web --rule=web.example/*=web:80")?;
-        k.run("rollout status deployment/web --timeout=120s")?;
+        k.run("rollout status deployment/web")?;
         let clients = [(agent.proc_dir(), CLUSTER_IP), ("/proc/self".into(), VIP)];
         for (place, address) in &clients {
             eventually(|| traffic::from(place, || traffic::ask(address, 80)))?;
@@ -122,6 +122,6 @@ fn maintain(servers: &mut [Host], number: usize) -> anyhow::Result<()> {
     server.boot()?;
     server.relaunch()?;
     eventually(|| other.coracle("status"))?;
-    k.run(&format!("wait node/{} --for=condition=Ready --timeout=120s", server.name))?;
+    k.run(&format!("wait node/{} --for=condition=Ready", server.name))?;
     k.run(&format!("uncordon {}", server.name)).map(drop)
 }

@@ -130,7 +130,7 @@ fn without_dns(k: &Kubectl, server: &mut Host, agent: &mut Host) -> anyhow::Resu
 fn restart(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
     let pod = pod(agent)?;
     let on_host = network(agent);
-    let condition = |status| k.run(&format!("wait node/agent-1 --for=condition=DNSUnavailable={status} --timeout=30s"));
+    let condition = |status| k.run(&format!("wait node/agent-1 --for=condition=DNSUnavailable={status}"));
     std::thread::scope(|scope| {
         let (running, done) = std::sync::mpsc::channel::<()>();
         let asking = scope.spawn(move || {

@@ -74,7 +74,7 @@ pub fn take_effect() -> anyhow::Result<()> {
         let k = hosts[0].kubectl()?;
         k.run("cordon agent-1")?;
         k.run("run old --image=coracle.invalid/web:v1 --expose --port=8080")?;
-        k.run("wait --for=condition=Ready pod/old --timeout=60s")?;
+        k.run("wait --for=condition=Ready pod/old")?;
         step("new settings restart no pod", || reconfigure(&k, hosts))?;
         step("manifests are applied", || manifests(&k, &hosts[0]))?;
         step("an agent serves the user's names", || names(&k, &hosts[0]))?;
@@ -176,7 +176,7 @@ fn crun(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
     // older containers fail afterwards.
     let _ = server.run("umount /sys/fs/cgroup/unified");
     sleeper(k, "crun", json!({"runtimeClassName": "crun"}), json!({}))?;
-    k.run("wait --for=condition=Ready pod/crun --timeout=60s")?;
+    k.run("wait --for=condition=Ready pod/crun")?;
     let id = k.run("get pod crun -o jsonpath={.status.containerStatuses[0].containerID}")?;
     let state = server
         .run(&format!("crun --root /run/containerd/runc/k8s.io state {}", id.trim_start_matches("containerd://")));

@@ -40,7 +40,7 @@ spec:
 fn deploy(k: &Kubectl, app: &str, node: &str) -> anyhow::Result<String> {
     k.until("get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
     k.apply(&WEB.replace("APP", app).replace("FIRST", node))?;
-    k.run(&format!("wait --for=condition=Available deployment/{app} --timeout=60s"))?;
+    k.run(&format!("wait --for=condition=Available deployment/{app}"))?;
     k.run(&format!(
         "get pods -l app={app} --field-selector spec.nodeName={node} -o jsonpath={{.items[0].metadata.name}}"
     ))

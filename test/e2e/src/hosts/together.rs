@@ -133,7 +133,7 @@ pub fn start(hosts: &mut [Host], servers: usize, extra: &str) -> anyhow::Result<
 /// Starts six pods, with at least one on every node.
 fn spread(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<Vec<Pod>> {
     k.apply(WEB)?;
-    k.run("rollout status deployment/web --timeout=90s")?;
+    k.run("rollout status deployment/web")?;
     let line = "get pods -l app=web -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.nodeName} {.status.podIP}{\"\\n\"}{end}'";
     let text = k.until(line, |text| text.lines().count() == 6)?;
     let pods: Vec<Pod> = text
@@ -242,7 +242,7 @@ fn local_traffic_stays(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
     let there = &hosts[hosts.len() - 2];
     let node = format!(r#"{{"spec":{{"nodeName":"{}","terminationGracePeriodSeconds":0}}}}"#, here.name);
     k.run(&format!("run only --image=coracle.invalid/web:v1 --labels=app=only --overrides='{node}'"))?;
-    k.run("wait --for=condition=Ready pod/only --timeout=60s")?;
+    k.run("wait --for=condition=Ready pod/only")?;
     let seen = eventually(|| asker(there, &format!("http://{}/client", at(&here.address, 30_081))))?;
     ensure!(seen == there.address, "the pod sees {seen:?}, not {}", there.address);
     let refused = here.run(&format!("curl -g -sS -m 1 http://{}/client", at(&there.address, 30_081)));

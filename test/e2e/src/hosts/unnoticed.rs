@@ -92,7 +92,7 @@ fn is_back(k: &Kubectl, host: &Host, served: &[View]) -> anyhow::Result<()> {
 /// The agent has had no time to save the pod's address.
 fn start_alone(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     create_pod(k, "late", "app: guarded", "agent-1", "")?;
-    k.run("wait --for=condition=Ready pod/late --timeout=60s")?;
+    k.run("wait --for=condition=Ready pod/late")?;
     let address = address_of(k, "late")?;
     hosts.iter_mut().try_for_each(Host::kill)?;
 
@@ -168,7 +168,7 @@ fn deploy(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
         create_pod(k, name, &format!("app: web, role: {role}"), node, &ports)?;
     }
     create_pod(k, "guarded", "app: guarded", "agent-1", "")?;
-    k.run("wait --for=condition=Ready pod --all --timeout=60s")?;
+    k.run("wait --for=condition=Ready pod --all")?;
 
     // Rules that still change would move the clients.
     for host in hosts {

@@ -96,7 +96,7 @@ pub fn keep_data(cluster: &mut Cluster) -> anyhow::Result<()> {
             for name in ["host", "local"] {
                 let volume = format!("persistentVolumeClaim: {{claimName: {name}}}");
                 k.apply(&pod("kept", name, &volume, &format!("echo {round} >> /data/rounds")))?;
-                k.run(&format!("-n kept wait --for=condition=Ready pod/{name} --timeout=60s"))?;
+                k.run(&format!("-n kept wait --for=condition=Ready pod/{name}"))?;
             }
             let expected: String = (1..=round).map(|round| format!("{round}\n")).collect();
             for name in ["host", "local"] {
@@ -105,7 +105,7 @@ pub fn keep_data(cluster: &mut Cluster) -> anyhow::Result<()> {
             }
             Ok(())
         };
-        let delete = || k.run("-n kept delete pod host local --timeout=60s");
+        let delete = || k.run("-n kept delete pod host local");
         run(1)?;
         delete()?;
         run(2)?;
@@ -186,8 +186,8 @@ pub fn wrong_volumes_are_told(cluster: &mut Cluster) -> anyhow::Result<()> {
         // The pods wait for this directory.
         fs::create_dir(&missing)?;
         k.apply(&claim("wrong-volumes", "late", &format!("hostPath: {{path: {}}}", directory.join("late").display())))?;
-        k.run("-n wrong-volumes wait --for=condition=Ready pod/late pod/missing --timeout=60s")?;
-        k.run("-n wrong-volumes delete pods --all --timeout=60s")?;
+        k.run("-n wrong-volumes wait --for=condition=Ready pod/late pod/missing")?;
+        k.run("-n wrong-volumes delete pods --all")?;
         remove(k, "wrong-volumes", &["missing", "elsewhere", "late"])
     })
 }

@@ -41,7 +41,7 @@ pub fn reads_and_edits(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n cli patch configmap settings --type=json -p '[{\"op\":\"remove\",\"path\":\"/data/size\"}]'")?;
         ensure!(k.run("-n cli get configmap settings -o yaml")?.contains("note: x"), "annotation");
 
-        k.run("-n cli wait --for=condition=Available deployment/idle --timeout=60s")?;
+        k.run("-n cli wait --for=condition=Available deployment/idle")?;
         let wide = k.run("-n cli get pods -o wide")?;
         let header: Vec<&str> = wide.lines().next().context("a header")?.split_whitespace().collect();
         ensure!(header.join(" ") == "NAME READY STATUS RESTARTS AGE IP NODE NOMINATED NODE READINESS GATES", "{wide}");
@@ -79,7 +79,7 @@ pub fn describes_and_explains(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "explain", |cluster| {
         let k = &cluster.kubectl;
         k.run("-n explain run one --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
-        k.run("-n explain wait --for=condition=Ready pod/one --timeout=60s")?;
+        k.run("-n explain wait --for=condition=Ready pod/one")?;
         let pod = k.run("-n explain describe pod one")?;
         for text in ["Node:             node-1/", "State:          Running", "Scheduled", "Started", "QoS Class:"] {
             ensure!(pod.contains(text), "describe pod lacks {text:?}:\n{pod}");
@@ -118,11 +118,11 @@ pub fn namespace_deletion(cluster: &mut Cluster) -> anyhow::Result<()> {
     k.run("create namespace doomed")?;
     k.run("-n doomed create deployment idle --image=coracle.invalid/web:v1 --replicas=2")?;
     k.run("-n doomed create configmap settings --from-literal=a=b")?;
-    k.run("-n doomed wait --for=condition=Available deployment/idle --timeout=60s")?;
+    k.run("-n doomed wait --for=condition=Available deployment/idle")?;
     // Its pod has a finalizer, which the Job controller must remove while the Job still exists.
     k.run("-n doomed create job busy --image=coracle.invalid/web:v1")?;
-    k.run("-n doomed wait --for=jsonpath={.status.ready}=1 job/busy --timeout=60s")?;
-    k.run("delete namespace doomed --timeout=90s")?;
+    k.run("-n doomed wait --for=jsonpath={.status.ready}=1 job/busy")?;
+    k.run("delete namespace doomed")?;
     let gone = k.refused("get namespace doomed")?;
     ensure!(gone.contains("namespaces \"doomed\" not found"), "{gone}");
     ensure!(k.run("get pods -A -o name")?.lines().all(|line| !line.contains("idle-")), "pods are left");

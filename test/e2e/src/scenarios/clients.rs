@@ -19,7 +19,7 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "clients", |cluster| {
         let k = &cluster.kubectl;
         k.run("-n clients run shell --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
-        k.run("-n clients wait --for=condition=Ready pod/shell --timeout=60s")?;
+        k.run("-n clients wait --for=condition=Ready pod/shell")?;
         let runtime = tokio::runtime::Runtime::new()?;
         runtime.block_on(kube_rs(&cluster.kubeconfig)).context("kube-rs")?;
         endpoints(cluster)?;

@@ -12,7 +12,7 @@ pub fn all_sources(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n config create configmap settings --from-literal=colour=blue --from-literal=size=7")?;
         k.run("-n config create secret generic keys --from-literal=password=s3cret")?;
         k.apply(POD)?;
-        k.run("-n config wait --for=condition=Ready pod/reader --timeout=60s")?;
+        k.run("-n config wait --for=condition=Ready pod/reader")?;
         let env = k.run("-n config exec reader -- env")?;
         for line in [
             "COLOUR=blue",

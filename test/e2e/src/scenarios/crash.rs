@@ -30,7 +30,7 @@ pub fn repeated_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "crash", |cluster| {
         let k = cluster.kubectl.clone();
         k.run("-n crash run steady --image=coracle.invalid/busybox:test --command -- sleep 36000")?;
-        k.run("-n crash wait --for=condition=Ready pod/steady --timeout=60s")?;
+        k.run("-n crash wait --for=condition=Ready pod/steady")?;
         let identity = "-n crash get pod steady -o 'jsonpath={.status.containerStatuses[0].containerID} {.status.containerStatuses[0].restartCount}'";
         let before = k.run(identity)?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;

@@ -68,7 +68,7 @@ pub fn of_a_plugin(cluster: &mut Cluster) -> anyhow::Result<()> {
         until_amount(&k, "2")?;
         for name in ["one", "two"] {
             k.apply(&pod(name, 1))?;
-            k.run(&format!("-n devices wait --for=condition=Ready pod/{name} --timeout=60s"))?;
+            k.run(&format!("-n devices wait --for=condition=Ready pod/{name}"))?;
         }
         let first = devices(&k, "one")?;
         ensure!(first != devices(&k, "two")?, "two pods have the same device: {first}");
@@ -82,7 +82,7 @@ pub fn of_a_plugin(cluster: &mut Cluster) -> anyhow::Result<()> {
         until_amount(&k, "2")?;
         ensure!(devices(&k, "one")? == first, "the pod has another device after the restart");
         k.run("-n devices delete pod two --now")?;
-        k.run("-n devices wait --for=condition=Ready pod/three --timeout=60s")?;
+        k.run("-n devices wait --for=condition=Ready pod/three")?;
         ensure!(devices(&k, "three")? != first, "a device has two users: {first}");
 
         drop(plugin);
@@ -104,7 +104,7 @@ pub fn of_an_administrator(cluster: &mut Cluster) -> anyhow::Result<()> {
         let verdict = "-n dongles get pod one -o 'jsonpath={.status.conditions[0].reason} {.status.conditions[0].observedGeneration}'";
         k.until(verdict, |text| text == "Unschedulable 1")?;
         advertise("4")?;
-        k.run("-n dongles wait --for=condition=Ready pod/one --timeout=60s")?;
+        k.run("-n dongles wait --for=condition=Ready pod/one")?;
         advertise("null")?;
         k.until("get node node-1 -o jsonpath={.status.allocatable}", |text| !text.contains("dongle")).map(drop)
     })

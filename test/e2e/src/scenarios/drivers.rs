@@ -171,7 +171,7 @@ fn claimed(name: &str) -> String {
 }
 
 fn ready(k: &Kubectl, pods: &str) -> anyhow::Result<()> {
-    k.run(&format!("-n drivers wait --for=condition=Ready {pods} --timeout=60s")).map(drop)
+    k.run(&format!("-n drivers wait --for=condition=Ready {pods}")).map(drop)
 }
 
 fn grow(k: &Kubectl, claim: &str, size: &str) -> anyhow::Result<()> {
@@ -260,7 +260,7 @@ fn others(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
         ready(k, "pod/device")?;
         k.until("-n drivers logs device", |text| text.contains("bare"))?;
         driver.end_in(&["NodeUnstageVolume"])?;
-        k.run("-n drivers delete pod device --timeout=60s")?;
+        k.run("-n drivers delete pod device")?;
         driver.ended_in(&["NodeUnstageVolume"])?;
     } else {
         testkit::skip("devices, since this machine gives none");
@@ -301,7 +301,7 @@ fn restarted(cluster: &mut Cluster, k: &Kubectl, driver: &Driver) -> anyhow::Res
     cluster.wait_ready()?;
     ready(k, "pod/staged pod/published")?;
     growth(k, "expanded", "3Mi  ")?;
-    k.run("-n drivers wait --for=delete pod/unpublished pod/unstaged --timeout=60s")?;
+    k.run("-n drivers wait --for=delete pod/unpublished pod/unstaged")?;
     for name in ["data", "staged", "published", "expanded"] {
         let text = k.run(&format!("-n drivers exec {name} -- cat /data/file"))?;
         ensure!(text.trim() == name, "the volume of {name} has {text:?}");
@@ -314,7 +314,7 @@ fn gone(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     let calls = ["NodeUnpublishVolume", "NodeUnstageVolume", "ControllerUnpublishVolume", "DeleteVolume"];
     driver.end_in(&calls)?;
     // Both at once: no volume may be deleted before its node has released it.
-    k.run("-n drivers delete pvc,pods --all --timeout=120s")?;
+    k.run("-n drivers delete pvc,pods --all")?;
     k.until("get volumeattachments -o name", |text| !text.contains("csi-"))?;
     k.until("get pv -o name", |text| !text.contains("/pvc-"))?;
     driver.ended_in(&calls)?;

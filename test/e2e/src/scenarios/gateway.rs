@@ -44,7 +44,7 @@ fn use_gateway(k: &Kubectl) -> anyhow::Result<()> {
     for name in ["blue", "green"] {
         k.run(&format!("-n gateway create deployment {name} --image=coracle.invalid/web:v1"))?;
         k.run(&format!("-n gateway expose deployment {name} --port=80 --target-port=8080"))?;
-        k.run(&format!("-n gateway rollout status deployment/{name} --timeout=60s"))?;
+        k.run(&format!("-n gateway rollout status deployment/{name}"))?;
     }
     k.feed("-n gateway apply -f -", ROUTES)?;
     let status = |of: &str, kind: &str| format!("-n gateway get {of} -o 'jsonpath={{{kind}}}'");

@@ -14,23 +14,23 @@ pub fn life(cluster: &mut Cluster) -> anyhow::Result<()> {
         let images = "-n helm get pods -l app.kubernetes.io/name=web --field-selector=status.phase=Running -o 'jsonpath={.items[*].spec.containers[0].image}'";
         let on = |version: &str| format!("coracle.invalid/web:{version} coracle.invalid/web:{version}");
 
-        helm.run("install one web --values ours.yaml --wait --timeout 90s")?;
+        helm.run("install one web --values ours.yaml --wait")?;
         let ready = k.run("-n helm get deployment one-web -o 'jsonpath={.status.readyReplicas}'")?;
         ensure!(ready == "2", "install --wait came back with {ready:?} of 2 ready");
         let managers = k.run("-n helm get deployment one-web --show-managed-fields -o 'jsonpath={range .metadata.managedFields[*]}{.manager}/{.operation} {end}'")?;
         ensure!(managers.contains("helm/Apply"), "Helm did not apply on the server: {managers:?}");
         reads(&helm)?;
 
-        helm.run("upgrade one web --values ours.yaml --set image.tag=v2 --wait --timeout 90s")?;
+        helm.run("upgrade one web --values ours.yaml --set image.tag=v2 --wait")?;
         k.until(images, |text| text == on("v2"))?;
         must_be(&helm, &["superseded", "deployed"])?;
-        helm.run("rollback one 1 --wait --timeout 90s")?;
+        helm.run("rollback one 1 --wait")?;
         k.until(images, |text| text == on("v1"))?;
         must_be(&helm, &["superseded", "superseded", "deployed"])?;
-        let tested = helm.run("test one --timeout 60s")?;
+        let tested = helm.run("test one")?;
         ensure!(tested.contains("Succeeded"), "{tested}");
 
-        helm.run("uninstall one --wait --timeout 90s")?;
+        helm.run("uninstall one --wait")?;
         ensure!(helm.json("list")? == serde_json::json!([]), "the release is still listed");
         let left = k.run("-n helm get deployments,services,serviceaccounts,secrets -o name")?;
         ensure!(left.trim() == "serviceaccount/default", "uninstall left {left:?}");

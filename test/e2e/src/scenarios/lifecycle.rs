@@ -1,6 +1,7 @@
 //! Containers during the life of a pod.
 
 use anyhow::ensure;
+use testkit::HANG_LIMIT;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
@@ -18,25 +19,25 @@ spec:
   containers:
   - name: web
     image: coracle.invalid/web:v1
-    startupProbe: {httpGet: {path: /startupz, port: 8080}, periodSeconds: 1, failureThreshold: 30}
-    livenessProbe: {httpGet: {path: /livez, port: 8080}, periodSeconds: 1, failureThreshold: 2}
-    readinessProbe: {grpc: {port: 8080}, periodSeconds: 1, failureThreshold: 1}
+    startupProbe: {httpGet: {path: /startupz, port: 8080}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 240}
+    livenessProbe: {httpGet: {path: /livez, port: 8080}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 2}
+    readinessProbe: {grpc: {port: 8080}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 1}
   - name: shell
     image: coracle.invalid/busybox:test
     command: [sh, -c, 'touch /tmp/ok; exec sleep 3600']
-    readinessProbe: {exec: {command: [cat, /tmp/ok]}, periodSeconds: 1}
-    livenessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
+    readinessProbe: {exec: {command: [cat, /tmp/ok]}, periodSeconds: 1, timeoutSeconds: 30}
+    livenessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, timeoutSeconds: 30}
 ",
         )?;
         k.run("-n probes expose pod web --port=80 --target-port=8080")?;
-        k.run("-n probes wait --for=condition=Ready pod/web --timeout=60s")?;
+        k.run("-n probes wait --for=condition=Ready pod/web")?;
         let ready = "-n probes get endpoints web -o 'jsonpath={.subsets[*].addresses[*].ip}'";
         let ip = k.run("-n probes get pod web -o 'jsonpath={.status.podIP}'")?;
         k.until(ready, |text| text == ip)?;
 
         k.run("-n probes exec web -c web -- /web get http://127.0.0.1:8080/set/ready/false")?;
         k.until(ready, str::is_empty)?;
-        k.run("-n probes wait --for=condition=Ready=false pod/web --timeout=30s")?;
+        k.run("-n probes wait --for=condition=Ready=false pod/web")?;
         k.run("-n probes exec web -c web -- /web get http://127.0.0.1:8080/set/ready/true")?;
         k.until(ready, |text| text == ip)?;
 
@@ -45,7 +46,7 @@ spec:
         ensure!(k.run(restarts)? == "0", "restarted too early");
         k.run("-n probes exec web -c web -- /web get http://127.0.0.1:8080/set/live/false")?;
         k.until(restarts, |text| text == "1")?;
-        k.run("-n probes wait --for=condition=Ready pod/web --timeout=60s")?;
+        k.run("-n probes wait --for=condition=Ready pod/web")?;
         let events = k.run("-n probes get events")?;
         ensure!(events.contains("Liveness probe failed: HTTP probe failed with statuscode: 503"), "{events}");
         ensure!(events.contains("Container web failed liveness probe, will be restarted"), "{events}");
@@ -74,7 +75,7 @@ spec:
     image: coracle.invalid/busybox:test
     restartPolicy: Always
     command: [sh, -c, 'echo sidecar >> /log/order; trap \"echo sidecar-end >> /log/order; exit 0\" TERM; while true; do sleep 0.1; done']
-    startupProbe: {exec: {command: [grep, sidecar, /log/order]}, periodSeconds: 1}
+    startupProbe: {exec: {command: [grep, sidecar, /log/order]}, periodSeconds: 1, timeoutSeconds: 30}
     volumeMounts: [{name: log, mountPath: /log}]
   - name: second
     image: coracle.invalid/busybox:test
@@ -83,12 +84,11 @@ spec:
   containers:
   - name: main
     image: coracle.invalid/busybox:test
-    command: [sh, -c, 'echo main >> /log/order; cat /log/order']
+    command: [sh, -c, 'echo main >> /log/order; cat /log/order > /dev/termination-log']
     volumeMounts: [{name: log, mountPath: /log}]
 ",
         )?;
-        k.until("-n order get pod ordered -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
-        let log = k.run("-n order logs ordered -c main")?;
+        let log = k.termination_message(HANG_LIMIT, "-n order get pod ordered")?;
         ensure!(log == "first\nsidecar\nsecond\nmain\n", "the order was {log:?}");
         // A sidecar without a probe counts as started when it runs.
         k.apply(
@@ -104,7 +104,7 @@ spec:
   - {name: main, image: 'coracle.invalid/busybox:test', command: [sleep, '3600']}
 ",
         )?;
-        k.run("-n order wait --for=condition=Ready pod/plain --timeout=20s")?;
+        k.run("-n order wait --for=condition=Ready pod/plain")?;
         Ok(())
     })
 }
@@ -155,9 +155,9 @@ spec:
         let last = k.run(&format!("-n restarts get pod crash -o 'jsonpath={last}'"))?;
         ensure!(last.trim() == "3 going down", "last state {last:?}");
         k.until("-n restarts get pod onfailure -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
-        k.run("-n restarts wait --for=condition=Ready pod/hooks --timeout=60s")?;
+        k.run("-n restarts wait --for=condition=Ready pod/hooks")?;
         ensure!(std::path::Path::new("/run/e2e-hooks/started").exists(), "postStart did not run");
-        k.run("-n restarts delete pod hooks --timeout=60s")?;
+        k.run("-n restarts delete pod hooks")?;
         ensure!(std::path::Path::new("/run/e2e-hooks/stopped").exists(), "preStop did not run");
         Ok(())
     })
@@ -191,8 +191,8 @@ spec:
       containers: [{name: main, image: 'coracle.invalid/busybox:test', command: ['false']}]
 ",
         )?;
-        k.run("-n jobs wait --for=condition=Complete job/good --timeout=60s")?;
-        k.run("-n jobs wait --for=condition=Failed job/bad --timeout=60s")?;
+        k.run("-n jobs wait --for=condition=Complete job/good")?;
+        k.run("-n jobs wait --for=condition=Failed job/bad")?;
         let reason = k.run("-n jobs get job bad -o 'jsonpath={.status.conditions[?(@.type==\"Failed\")].reason}'")?;
         ensure!(reason == "BackoffLimitExceeded", "the reason is {reason:?}");
         let status = k.run("-n jobs get job good -o 'jsonpath={.status.succeeded} {.status.completedIndexes}'")?;

@@ -46,7 +46,7 @@ pub fn of_charts(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n mounts create configmap settings --from-literal=colour=blue")?;
         k.apply(&claim("first", ""))?;
         k.apply(POD)?;
-        k.run("-n mounts wait --for=condition=Ready pod/chart --timeout=60s")?;
+        k.run("-n mounts wait --for=condition=Ready pod/chart")?;
         k.run(r#"-n mounts patch configmap settings -p '{"data":{"colour":"red"}}'"#)?;
         k.until("-n mounts get pod chart -o 'jsonpath={.status.phase}'", |phase| phase == "Succeeded")?;
         let volume = k.run("-n mounts get pvc first -o 'jsonpath={.spec.volumeName}'")?;

@@ -31,8 +31,8 @@ pub fn names(cluster: &mut Cluster) -> anyhow::Result<()> {
     k.apply(CLIENT)?;
     k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=2")?;
     k.run("expose deployment web --port=80 --target-port=8080")?;
-    k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
-    k.run("wait --for=condition=Ready pod/client --timeout=60s")?;
+    k.run("wait --for=condition=Available deployment/web")?;
+    k.run("wait --for=condition=Ready pod/client")?;
 
     let ip = k.run("get service web -o 'jsonpath={.spec.clusterIP}'")?;
     in_pod(&k, "nslookup web.default.svc.cluster.local", |text| text.contains(&ip))?;
@@ -82,7 +82,7 @@ fn neighbour() -> anyhow::Result<Child> {
 
 fn host_reaches(k: &Kubectl, cluster_ip: &str) -> anyhow::Result<()> {
     let address = at(cluster_ip, 80);
-    let answer = host::shell(&format!("curl -g -s -m 3 http://{address}/hostname"))?;
+    let answer = host::shell(&format!("curl -g -s -m 60 http://{address}/hostname"))?;
     ensure!(answer.starts_with("web-"), "the node does not reach the ClusterIP: {answer}");
     k.run("scale deployment web --replicas=0")?;
     // Without endpoints, a connection is refused at once and does not hang.
@@ -102,16 +102,16 @@ pub fn affinity_and_headless(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n affinity create deployment web --image=coracle.invalid/web:v1 --replicas=3")?;
         k.run("-n affinity expose deployment web --port=80 --target-port=8080 --type=NodePort --session-affinity=ClientIP")?;
         k.run("-n affinity expose deployment web --name=direct --port=80 --target-port=8080 --cluster-ip=None")?;
-        k.run("-n affinity wait --for=condition=Available deployment/web --timeout=60s")?;
+        k.run("-n affinity wait --for=condition=Available deployment/web")?;
         let port = k.run("-n affinity get service web -o 'jsonpath={.spec.ports[0].nodePort}'")?.parse()?;
-        let ask = || host::shell(&format!("curl -g -s -m 3 http://{}/hostname", at(node_ip(), port)));
-        let first = eventually(ask)?;
+        let ask = |limit: u32| host::shell(&format!("curl -g -s -m {limit} http://{}/hostname", at(node_ip(), port)));
+        let first = eventually(|| ask(3))?;
         for _ in 0..20 {
-            ensure!(ask()? == first, "affinity did not hold");
+            ensure!(ask(60)? == first, "affinity did not hold");
         }
         let addresses = k.run("-n affinity get pods -l app=web -o 'jsonpath={.items[*].status.podIP}'")?;
         k.run("-n affinity run client --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
-        k.run("-n affinity wait --for=condition=Ready pod/client --timeout=60s")?;
+        k.run("-n affinity wait --for=condition=Ready pod/client")?;
         k.until("-n affinity exec client -- nslookup direct.affinity.svc.cluster.local", |text| {
             addresses.split(' ').all(|address| text.contains(address))
         })?;

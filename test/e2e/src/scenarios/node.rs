@@ -16,32 +16,30 @@ apiVersion: v1
 kind: Pod
 metadata: {name: group, namespace: users}
 spec:
-  restartPolicy: Never
+  terminationGracePeriodSeconds: 0
   securityContext: {runAsGroup: 2000}
-  containers: [{name: main, image: 'coracle.invalid/busybox:test', command: [id]}]
+  containers: [{name: main, image: 'coracle.invalid/busybox:test', command: [sh, -c, 'id; exec sleep 3600']}]
 ---
 apiVersion: v1
 kind: Pod
 metadata: {name: own, namespace: users}
 spec:
-  restartPolicy: Never
+  terminationGracePeriodSeconds: 0
   hostUsers: false
   volumes: [{name: scratch, emptyDir: {}}]
   containers:
   - name: main
     image: coracle.invalid/busybox:test
-    command: [sh, -c, 'cat /proc/self/uid_map; touch /scratch/file; stat -c owner=%u /scratch/file /etc/hosts']
+    command: [sh, -c, 'cat /proc/self/uid_map; touch /scratch/file; stat -c owner=%u /scratch/file /etc/hosts; echo end; exec sleep 3600']
     volumeMounts: [{name: scratch, mountPath: /scratch}]
 ",
         )?;
-        k.until("-n users get pod group -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
-        let id = k.run("-n users logs group")?;
+        let id = k.until("-n users logs group", |text| text.ends_with('\n'))?;
         ensure!(id.contains("uid=0") && id.contains("gid=2000"), "it ran as {id}");
 
         let able = "get node node-1 -o 'jsonpath={.status.runtimeHandlers[*].features.userNamespaces}'";
         if k.run(able)?.contains("true") {
-            k.until("-n users get pod own -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
-            let told = k.run("-n users logs own")?;
+            let told = k.until("-n users logs own", |text| text.contains("end\n"))?;
             let first = told.split_whitespace().nth(1).and_then(|id| id.parse::<u32>().ok());
             ensure!(first.is_some_and(|id| id >= 65536), "its root is the node's: {told}");
             ensure!(told.matches("owner=0\n").count() == 2, "its files are not its own: {told}");
@@ -127,7 +125,7 @@ spec:
     command: [sh, -c, 'until [ -e /tmp/end ]; do sleep 0.1; done']
 ",
         )?;
-        cluster.kubectl.run("-n exits wait --for=condition=Ready pod/ending --timeout=60s")?;
+        cluster.kubectl.run("-n exits wait --for=condition=Ready pod/ending")?;
         cluster.kill()?;
         cluster.launch(&[])?;
         cluster.wait_ready()?;

@@ -63,18 +63,18 @@ fn with_definition(cluster: &mut Cluster, operator: fn(&Cluster) -> anyhow::Resu
     in_namespace(cluster, "operators", |cluster| {
         let k = &cluster.kubectl;
         k.apply(DEFINITION)?;
-        k.run("wait --for=condition=Established crd/websites.operators.example.com --timeout=30s")?;
+        k.run("wait --for=condition=Established crd/websites.operators.example.com")?;
         let outcome = operator(cluster);
         // After a failure, the object may still have the operator's finalizer.
         let freed = "-n operators patch website --type=merge -p '{\"metadata\":{\"finalizers\":null}}'";
         for name in k.run("-n operators get websites -o 'jsonpath={.items[*].metadata.name}'")?.split_whitespace() {
             k.run(&format!("{freed} {name}"))?;
         }
-        let removed = k.run("delete crd websites.operators.example.com --timeout=60s");
+        let removed = k.run("delete crd websites.operators.example.com");
         outcome.and(removed.map(drop))
     })?;
     // The next operator needs a fresh namespace.
-    cluster.kubectl.run("wait --for=delete namespace/operators --timeout=60s").map(drop)
+    cluster.kubectl.run("wait --for=delete namespace/operators").map(drop)
 }
 
 /// Creates, changes and deletes an object while its operator runs.
@@ -102,7 +102,7 @@ spec: {{text: hello}}
     k.until(&text, |said| said == "bye")?;
     observed("2")?;
 
-    k.run(&format!("-n operators delete website {name} --timeout=60s"))?;
+    k.run(&format!("-n operators delete website {name}"))?;
     let cleaned = format!("-n operators get configmap {name}-cleaned -o name");
     k.until(&cleaned, |said| !said.is_empty())?;
     // Its dependents are deleted with it.

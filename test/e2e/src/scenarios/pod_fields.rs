@@ -16,10 +16,10 @@ pub fn take_effect(cluster: &mut Cluster) -> anyhow::Result<()> {
         ensure!(restarts == "1 1 1", "the containers were restarted {restarts} times");
         // It ends when the sandbox's first process has reaped its orphan.
         k.until(&get("orphan", "{.status.phase}"), |phase| phase == "Succeeded")?;
-        k.run("-n fields wait --for=condition=Ready pod/probes --timeout=60s")?;
+        k.run("-n fields wait --for=condition=Ready pod/probes")?;
         // Readiness probes go on while the pod stops.
         k.run("-n fields delete pod probes --wait=false")?;
-        k.run("-n fields wait --for=condition=Ready=False pod/probes --timeout=60s")?;
-        k.run("-n fields delete pod probes --grace-period=1 --timeout=60s").map(drop)
+        k.run("-n fields wait --for=condition=Ready=False pod/probes")?;
+        k.run("-n fields delete pod probes --grace-period=1").map(drop)
     })
 }

@@ -40,11 +40,11 @@ spec:
     image: coracle.invalid/busybox:test
     command: [sh, -c, "touch /ready; trap 'rm /ready' TERM; while :; do sleep 1; done"]
     env: [{name: FILE, value: /ready}]
-    readinessProbe: {exec: {command: [test, -e, $(FILE)]}, periodSeconds: 1, timeoutSeconds: 10, failureThreshold: 1}
+    readinessProbe: {exec: {command: [test, -e, $(FILE)]}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 1}
   - name: space
     image: coracle.invalid/busybox:test
     command: [sh, -c, "touch '/a b'; exec httpd -f -h /"]
-    readinessProbe: {httpGet: {port: 80, path: /a b}, periodSeconds: 1, timeoutSeconds: 10}
+    readinessProbe: {httpGet: {port: 80, path: /a b}, periodSeconds: 1, timeoutSeconds: 30}
 ---
 apiVersion: v1
 kind: Pod

@@ -17,7 +17,7 @@ pub fn loops(cluster: &mut Cluster) -> anyhow::Result<()> {
     let outcome = in_namespace(cluster, "processes", |cluster| {
         let k = &cluster.kubectl;
         k.run("-n processes create deployment web --image=coracle.invalid/web:v1 --replicas=2")?;
-        k.run("-n processes rollout status deployment/web --timeout=60s")?;
+        k.run("-n processes rollout status deployment/web")?;
         k.run("-n processes expose deployment web --port=80 --target-port=8080")?;
         let slices = "-n processes get endpointslices -l kubernetes.io/service-name=web -o 'jsonpath={.items[*].endpoints[*].addresses[0]}'";
         k.until(slices, |text| text.split(' ').count() == 2)?;

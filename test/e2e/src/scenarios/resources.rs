@@ -38,7 +38,7 @@ fn start(k: &Kubectl, name: &str) -> anyhow::Result<String> {
         "{{apiVersion: resource.k8s.io/v1, kind: ResourceClaim, metadata: {{name: {name}, namespace: resources}}, spec: {{{devices}}}}}"
     ))?;
     k.apply(&pod(name, &format!("resourceClaimName: {name}")))?;
-    k.run(&format!("-n resources wait --for=condition=Ready pod/{name} --timeout=60s"))?;
+    k.run(&format!("-n resources wait --for=condition=Ready pod/{name}"))?;
     device(k, name)
 }
 
@@ -79,7 +79,7 @@ spec: {{selectors: [{{cel: {{expression: device.driver == '{DRIVER}'}}}}]}}
         cluster.wait_ready()?;
         k.run("-n resources exec one -- kill 1")?;
         until_status(&k, "one", "restartCount", "1")?;
-        k.run("-n resources wait --for=condition=Ready pod/one --timeout=60s")?;
+        k.run("-n resources wait --for=condition=Ready pod/one")?;
         ensure!(device(&k, "one")? == first, "the pod has another device after the restart");
         fs::write(state.join("sick"), &first)?;
         until_status(&k, "one", "allocatedResourcesStatus[0].resources[0].health", "Unhealthy")?;
@@ -102,7 +102,7 @@ spec: {{spec: {{devices: {{requests: [{{name: main, exactly: {{deviceClassName: 
             ensure!(calls().lines().any(|call| call == "unprepare two"), "the device was not given back: {}", calls());
             Ok(())
         })?;
-        k.run("-n resources wait --for=condition=Ready pod/three --timeout=60s")?;
+        k.run("-n resources wait --for=condition=Ready pod/three")?;
         ensure!(device(&k, "three")? != first, "a device has two users: {first}");
         k.run("delete deviceclass sample").map(drop)
     })

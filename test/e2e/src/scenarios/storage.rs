@@ -14,7 +14,7 @@ pub fn database(cluster: &mut Cluster) -> anyhow::Result<()> {
     let helm = Helm::new(cluster.kubeconfig.clone(), "database")?;
     let chart = host::repository().join("test/e2e/charts/database");
     in_namespace(cluster, "database", |cluster| {
-        helm.run(&format!("install db {} --wait --timeout 90s", chart.display()))?;
+        helm.run(&format!("install db {} --wait", chart.display()))?;
         let claim = "-n database get pvc data-db-database-0 -o 'jsonpath={.status.phase} {.spec.storageClassName} {.status.capacity.storage}'";
         let told = cluster.kubectl.run(claim)?;
         ensure!(told == "Bound local-path 1Gi", "the claim is {told:?}");
@@ -30,7 +30,7 @@ pub fn database(cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster.kubectl.run("-n database delete pod db-database-0")?;
         must_have_started(cluster, 3)?;
 
-        helm.run("uninstall db --wait --timeout 60s")?;
+        helm.run("uninstall db --wait")?;
         let directory = directory(cluster)?;
         ensure!(std::fs::read_to_string(format!("{directory}/data/starts")).is_ok(), "the data went with the release");
         let volume = cluster.kubectl.run("-n database get pvc data-db-database-0 -o 'jsonpath={.spec.volumeName}'")?;

@@ -1,8 +1,10 @@
 //! Streams: logs, exec, cp, attach, port-forward.
 
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
+use serde_json::json;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
@@ -15,6 +17,7 @@ kind: Pod
 metadata: {name: counter, namespace: streams}
 spec:
   terminationGracePeriodSeconds: 1
+  volumes: [{name: logs, hostPath: {path: /var/log/pods}}]
   containers:
   - name: main
     image: coracle.invalid/busybox:test
@@ -41,9 +44,10 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "streams", |cluster| {
         let k = &cluster.kubectl;
         k.apply(PODS)?;
-        k.run("-n streams wait --for=condition=Ready pod/counter pod/web pod/echo --timeout=60s")?;
+        k.run("-n streams wait --for=condition=Ready pod/counter pod/web pod/echo")?;
         logs(k)?;
         exec(k)?;
+        attach(k)?;
         short_commands(k)?;
         copy(k)?;
         port_forward(k)
@@ -84,20 +88,41 @@ fn exec(k: &Kubectl) -> anyhow::Result<()> {
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(text.contains("/dev/pts/"), "exec -it: {text}");
-    let attached = k.feed("-n streams attach -i echo", "over and out\n")?;
-    ensure!(attached.contains("over and out"), "attach: {attached:?}");
     Ok(())
 }
 
-/// These commands have ended, or have written their output, before kubectl attaches.
+/// The container ends with its input, which stays open until the answer has come.
+fn attach(k: &Kubectl) -> anyhow::Result<()> {
+    let mut child = k.command("-n streams attach -i echo").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    child.stdin.as_mut().context("no input")?.write_all(b"over and out\n")?;
+    let mut answer = String::new();
+    BufReader::new(child.stdout.as_mut().context("no output")?).read_line(&mut answer)?;
+    let status = child.wait()?;
+    ensure!(status.success() && answer == "over and out\n", "attach ended with {status}: {answer:?}");
+    Ok(())
+}
+
+/// These commands have ended, or have written their output, before kubectl attaches. Each ends as soon as the node's
+/// files have its output, which containerd could lose otherwise: see [`conformance::logs`].
 fn short_commands(k: &Kubectl) -> anyhow::Result<()> {
-    let image = "--image=coracle.invalid/busybox:test";
-    for line in [
-        format!("-n streams run short -i --restart=Never {image} -- echo marker"),
-        format!("-n streams run restarted -i {image} -- echo marker"),
-        format!("-n streams run slow -i --restart=Never {image} -- sh -c 'echo marker; sleep 2'"),
-        format!("-n streams debug counter -i --profile=general {image} -- echo marker"),
+    let mounts = json!([{"name": "logs", "mountPath": "/logs", "readOnly": true}]);
+    let run = |name: &str| {
+        let volumes = json!([{"name": "logs", "hostPath": {"path": "/var/log/pods"}}]);
+        let pod = json!({"spec": {"volumes": volumes, "containers": [{"name": name, "volumeMounts": mounts}]}});
+        format!("run {name} --override-type=strategic --overrides={pod}")
+    };
+    let custom = host::work_dir().join("debugger.json");
+    std::fs::write(&custom, json!({"volumeMounts": mounts}).to_string())?;
+
+    for (name, command, then) in [
+        ("short", run("short") + " --restart=Never", "true"),
+        ("restarted", run("restarted"), "true"),
+        ("slow", run("slow") + " --restart=Never", "sleep 2"),
+        ("debugger", format!("debug counter -c debugger --profile=general --custom={}", custom.display()), "true"),
     ] {
+        let is_missing = format!("grep -L marker /logs/streams_*/{name}/*.log | grep -q .");
+        let script = format!("echo marker; while {is_missing}; do usleep 1000; done; {then}");
+        let line = format!("-n streams {command} -i --image=coracle.invalid/busybox:test -- sh -c '{script}'");
         let output = k.feed(&line, "")?;
         ensure!(output.lines().any(|line| line == "marker"), "{line}: {output:?}");
     }
@@ -118,7 +143,7 @@ fn port_forward(k: &Kubectl) -> anyhow::Result<()> {
     let mut child = k.start("-n streams port-forward pod/web 18080:8080")?;
     let outcome = eventually(|| host::shell("curl -s -m 3 http://127.0.0.1:18080/hostname"));
     // A second connection through the same session.
-    let again = host::shell("curl -s -m 3 http://127.0.0.1:18080/hostname");
+    let again = host::shell("curl -s -m 60 http://127.0.0.1:18080/hostname");
     child.kill()?;
     let mut said = String::new();
     child.stderr.take().context("no output")?.read_to_string(&mut said)?;

@@ -65,7 +65,7 @@ pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.apply(&claim("disks", "data", &local(&disk.device)))?;
         let volume = "persistentVolumeClaim: {claimName: data}";
         k.apply(&pod("disks", "first", volume, "echo kept > /data/file"))?;
-        k.run("-n disks wait --for=condition=Ready pod/first --timeout=60s")?;
+        k.run("-n disks wait --for=condition=Ready pod/first")?;
         k.apply(&pod("disks", "second", volume, "true"))?;
         k.until("-n disks exec second -- cat /data/file", |text| text.trim() == "kept")?;
         let mounts = k.run("-n disks exec second -- grep /data /proc/mounts")?;
@@ -85,9 +85,9 @@ pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster.terminate()?;
         cluster.launch(&[])?;
         cluster.wait_ready()?;
-        k.run("-n disks delete pod first --timeout=60s")?;
+        k.run("-n disks delete pod first")?;
         k.until("-n disks exec second -- cat /data/file", |text| text.trim() == "kept")?;
-        k.run("-n disks delete pod second --timeout=60s")?;
+        k.run("-n disks delete pod second")?;
         // Without a grace period, the pod disappears before its volumes are unmounted.
         eventually(|| {
             ensure!(!disk.is_mounted()?, "the disk is still mounted");
@@ -105,7 +105,7 @@ pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
             "failed for volume \"disks-wrong\" : only directory and block device are supported",
         )?;
         unreachable_target(&k)?;
-        k.run("-n disks delete pods --all --timeout=60s")?;
+        k.run("-n disks delete pods --all")?;
         let types = host::work_dir().join("data/agent/kubelet/plugins/kubernetes.io");
         for name in ["local-volume", "iscsi"] {
             eventually(|| {
@@ -166,7 +166,7 @@ pub fn images(cluster: &mut Cluster) -> anyhow::Result<()> {
             k.until(waiting, |text| text == why)?;
             return warned(k, "images", "whole", &why.replace("CreateContainerConfigError", "Error"));
         }
-        k.run("-n images wait --for=condition=Ready pod/whole --timeout=60s")?;
+        k.run("-n images wait --for=condition=Ready pod/whole")?;
         k.run("-n images exec whole -- test -x /data/bin/busybox")?;
         let refused = k.refused("-n images exec whole -- touch /data/x")?;
         ensure!(refused.contains("Read-only file system"), "writing to an image says {refused:?}");
@@ -177,7 +177,7 @@ pub fn images(cluster: &mut Cluster) -> anyhow::Result<()> {
             let why = "Error: volumes of the type image with a subPath need containerd 2.2 or later";
             warned(k, "images", "part", &format!("{why}, and this node has {version}"))?;
         } else {
-            k.run("-n images wait --for=condition=Ready pod/part --timeout=60s")?;
+            k.run("-n images wait --for=condition=Ready pod/part")?;
             k.run("-n images exec part -- test -x /data/busybox")?;
         }
         let missing = image.replace("busybox:test", "busybox:none").replace("IfNotPresent", "Never");
@@ -196,7 +196,7 @@ pub fn shared_mounts(cluster: &mut Cluster) -> anyhow::Result<()> {
             .replace("mountPath: /data", "mountPath: /data, mountPropagation: Bidirectional")
             .replace("  - name: main\n", "  - name: main\n    securityContext: {privileged: true}\n");
         k.apply(&driver)?;
-        k.run("-n shared wait --for=condition=Ready pod/driver --timeout=60s")?;
+        k.run("-n shared wait --for=condition=Ready pod/driver")?;
         let inside = "/data/plugins/shared.example/mount";
         k.run(&format!("-n shared exec driver -- mkdir -p {inside}"))?;
         k.run(&format!("-n shared exec driver -- mount -t tmpfs shared {inside}"))?;
@@ -205,7 +205,7 @@ pub fn shared_mounts(cluster: &mut Cluster) -> anyhow::Result<()> {
         ensure!(is_there()?, "what the container mounts does not reach the node");
         k.run(&format!("-n shared exec driver -- umount {inside}"))?;
         ensure!(!is_there()?, "what the container unmounts stays on the node");
-        k.run("-n shared delete pod driver --timeout=60s")?;
+        k.run("-n shared delete pod driver")?;
         fs::remove_dir_all(kubelet.join("plugins/shared.example"))?;
 
         let media = fresh_directory("media")?.display().to_string();
@@ -228,7 +228,7 @@ fn the_machine_keeps_its_disks(k: &Kubectl, media: &str) -> anyhow::Result<()> {
         let mount = format!("mountPath: /data, mountPropagation: HostToContainer{more}");
         k.apply(&pod("shared", name, volume, script).replace("mountPath: /data", &mount))?;
     }
-    k.run("-n shared wait --for=condition=Ready pod/part pod/local --timeout=60s")?;
+    k.run("-n shared wait --for=condition=Ready pod/part pod/local")?;
 
     let mount = |path: &str| {
         shell(&format!("mount -t tmpfs disk {media}/{path}")).and(Ok(fs::write(format!("{media}/{path}/film"), "")?))
@@ -247,9 +247,9 @@ fn the_machine_keeps_its_disks(k: &Kubectl, media: &str) -> anyhow::Result<()> {
     ensure!(disks()? == 2, "the restart of a container has unmounted a disk");
 
     mount("part")?;
-    k.run("-n shared delete pod part local --timeout=60s")?;
-    k.run("-n shared delete pvc local --timeout=60s")?;
-    k.run("delete pv shared-local --timeout=60s")?;
+    k.run("-n shared delete pod part local")?;
+    k.run("-n shared delete pvc local")?;
+    k.run("delete pv shared-local")?;
     eventually(|| {
         let table = fs::read_to_string("/proc/mounts")?;
         ensure!(
@@ -270,7 +270,7 @@ pub fn certificates(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.apply(&pod("certificates", "client", &volume, "true"))?;
         warned(k, "certificates", "client", "credential bundle is not issued yet")?;
         sign(k, &fresh_directory("certificates")?)?;
-        k.run("-n certificates wait --for=condition=Ready pod/client --timeout=60s")?;
+        k.run("-n certificates wait --for=condition=Ready pod/client")?;
         let bundle = k.run("-n certificates exec client -- cat /data/bundle.pem")?;
         let key = pki::KeyPair::from_pem(bundle.as_bytes())?;
         let blocks = pki::inspect::pem_blocks(&bundle);

@@ -14,7 +14,7 @@ pub fn deployment(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "web", |cluster| {
         let k = &cluster.kubectl;
         k.run("-n web create deployment web --image=coracle.invalid/web:v1 --replicas=3")?;
-        let status = k.run("-n web rollout status deployment/web --timeout=60s")?;
+        let status = k.run("-n web rollout status deployment/web")?;
         ensure!(status.contains("successfully rolled out"), "rollout status said {status:?}");
 
         k.run("-n web expose deployment web --port=80 --target-port=8080 --type=NodePort")?;
@@ -43,17 +43,17 @@ pub fn deployment(cluster: &mut Cluster) -> anyhow::Result<()> {
 fn roll(cluster: &Cluster) -> anyhow::Result<()> {
     let k = &cluster.kubectl;
     k.run("-n web set image deployment/web web=coracle.invalid/web:v2")?;
-    k.run("-n web rollout status deployment/web --timeout=60s")?;
+    k.run("-n web rollout status deployment/web")?;
     let images = "-n web get pods -o 'jsonpath={.items[*].spec.containers[0].image}'";
     k.until(images, |text| text == "coracle.invalid/web:v2 coracle.invalid/web:v2")?;
     let history = k.run("-n web rollout history deployment/web")?;
     ensure!(history.lines().filter(|l| l.starts_with(['1', '2'])).count() == 2, "two revisions, not {history}");
 
     k.run("-n web rollout undo deployment/web")?;
-    k.run("-n web rollout status deployment/web --timeout=60s")?;
+    k.run("-n web rollout status deployment/web")?;
     k.until(images, |text| text == "coracle.invalid/web:v1 coracle.invalid/web:v1")?;
     k.run("-n web rollout restart deployment/web")?;
-    k.run("-n web rollout status deployment/web --timeout=60s")?;
+    k.run("-n web rollout status deployment/web")?;
     Ok(())
 }
 

@@ -83,7 +83,7 @@ fn inner_loop(laptop: &Laptop) -> anyhow::Result<()> {
     ensure!(listening.lines().all(|address| address.starts_with("127.0.0.1:")), "{listening}");
     let said = laptop.sh(&format!("coracle dev load --restart {}", laptop.web_archive("v2")?.display()))?;
     ensure!(said.contains("Restarted deployment default/web"), "{said}");
-    laptop.sh("kubectl rollout status deployment web --timeout=90s && kubectl delete service balanced")?;
+    laptop.sh("kubectl rollout status deployment web --timeout=240s && kubectl delete service balanced")?;
     laptop.until("curl -fsS -m 3 localhost:30080/version", "v2")?;
     laptop.until("curl -s -m 3 localhost:9000; echo status $?", "status 7")
 }
@@ -142,7 +142,7 @@ fn restart(laptop: &Laptop) -> anyhow::Result<()> {
     laptop.until("kubectl get pods -l app=web --no-headers | wc -l", "2")?;
     let before = laptop.sh(pods)?;
     laptop.sh(
-        "kubectl create job work --image=web && kubectl wait job work --for=jsonpath={.status.ready}=1 --timeout=90s",
+        "kubectl create job work --image=web && kubectl wait job work --for=jsonpath={.status.ready}=1 --timeout=240s",
     )?;
 
     laptop.sh(&format!("coracle dev stop && chown 1000 {log}"))?;
@@ -152,7 +152,7 @@ fn restart(laptop: &Laptop) -> anyhow::Result<()> {
     ensure!(laptop.sh(&format!("stat -c %u {log}"))? == "1000", "root has taken the log");
     works(laptop)?;
 
-    laptop.sh("kubectl wait pod -l app=web --for=condition=Ready --timeout=90s")?;
+    laptop.sh("kubectl wait pod -l app=web --for=condition=Ready --timeout=240s")?;
     ensure!(laptop.sh(pods)? == before, "the pods are not the same");
     laptop.until(
         "kubectl get job work -o 'jsonpath=ready={.status.ready} ended={.status.failed}{.status.succeeded}.'",

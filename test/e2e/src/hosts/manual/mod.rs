@@ -66,7 +66,7 @@ fn deploy(manual: &Manual, server: &Host) -> anyhow::Result<()> {
     server.run(&format!("cp /etc/coracle/coracle.yaml {HOME}/build/up/kubeconfig.yaml"))?;
     let listed = manual.follow(server, ("README.md", "Run it", 1), &[])?;
     ensure!(listed.contains("service/web"), "listed: {listed}");
-    server.kubectl()?.run("rollout status deployment/web --timeout=120s").map(drop)
+    server.kubectl()?.run("rollout status deployment/web").map(drop)
 }
 
 fn add_worker(page: &Page, hosts: &mut [Host]) -> anyhow::Result<()> {

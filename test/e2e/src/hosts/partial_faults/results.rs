@@ -94,7 +94,7 @@ fn usual_faults(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     ensure!(runtime.reason == "PodsCannotStart", "{}", runtime.message);
     until_avoided(k, &hosts[2])?;
     follow(&mut hosts[0], &runtime.remedy, "")?;
-    k.run("rollout status deployment/new --timeout=90s")?;
+    k.run("rollout status deployment/new")?;
 
     let firewall = verdict(&hosts[0], "agent-1", "inet filter forward")?;
     until_avoided(k, &hosts[1])?;

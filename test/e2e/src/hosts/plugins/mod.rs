@@ -37,5 +37,5 @@ fn start_pod(k: &Kubectl, name: &str, host: &Host, more: &str) -> anyhow::Result
     let spec = serde_json::json!({"spec": {"nodeName": host.name, "terminationGracePeriodSeconds": 0}});
     k.until_ok("get serviceaccount default")?;
     k.run(&format!("run {name} '--overrides={spec}' {more}"))?;
-    k.run(&format!("wait pod/{name} --for=condition=Ready --timeout=120s")).map(drop)
+    k.run(&format!("wait pod/{name} --for=condition=Ready")).map(drop)
 }

@@ -73,7 +73,7 @@ impl<'a> Application<'a> {
     }
 
     pub fn delete(&self) -> anyhow::Result<()> {
-        self.k.run(&format!("delete namespace {} --timeout=120s", self.namespace)).map(drop)
+        self.k.run(&format!("delete namespace {}", self.namespace)).map(drop)
     }
 
     /// Does not wait until the application is gone.

@@ -63,8 +63,9 @@ const LOAD: &str = r#"
         update t set b = randomblob(200) where rowid in (select abs(random()) % 30000 from generate_series(1, 10)); commit;
         select char(43) || N;' | sqlite3 /sqlite/db | awk '/^[+]/ { print substr($0, 2); fflush() }' | nc SQLITE
 "#;
-/// Prints a line for each database: `ok` with the length of its ledger if that has no gap.
+/// Leaves a line for each database: `ok` with the length of its ledger if that has no gap.
 const JUDGE: &str = r#"
+    exec >/dev/termination-log
     sums='select (select sum(abalance) from pgbench_accounts) = all (select sum(bbalance) from pgbench_branches
         union select sum(tbalance) from pgbench_tellers union select coalesce(sum(delta), 0) from pgbench_history)'
     gapless='select count(*) from ledger having count(*) = max(n)'
@@ -135,8 +136,7 @@ impl Databases {
         }
         let pod = pod(JUDGE, "-restored");
         k.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: judge, namespace: shop}}\nspec:\n      restartPolicy: Never{pod}"))?;
-        k.within(JUDGE_LIMIT, "-n shop get pod judge -o jsonpath={.status.phase}", |phase| phase == "Succeeded")?;
-        let said = k.run("-n shop logs judge")?;
+        let said = k.termination_message(JUDGE_LIMIT, "-n shop get pod judge")?;
         k.run("-n shop delete pod/judge pvc/tables-restored pvc/wal-restored pvc/sqlite-restored")?;
         let time: Timestamp = time(&backup["time"])?;
         let verdict = |(name, ledger): (&str, &Ledger)| {

@@ -162,7 +162,7 @@ fn team_restores(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     k.run("-n team create rolebinding volumes --clusterrole=coracle:volume-operator --user=ann")?;
     k.until_ok("--as=ann -n team auth can-i create volumeoperations.coracle.io")?;
     k.run(&create)?;
-    k.run("--as=ann -n team wait volumeoperation/undo --for=condition=Complete --timeout=120s")?;
+    k.run("--as=ann -n team wait volumeoperation/undo --for=condition=Complete")?;
     // Unlike the command, the object takes the other claim along.
     app.expect("own own")?;
 
@@ -181,7 +181,7 @@ fn team_restores(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
         app.refused(line, &["another claim"])?;
     }
     k.run(&create)?;
-    k.run("-n team wait volumeoperation/undo --for=condition=Failed --timeout=120s")?;
+    k.run("-n team wait volumeoperation/undo --for=condition=Failed")?;
     other.expect("theirs")?;
     app.discard()?;
     other.discard()
@@ -209,7 +209,7 @@ fn suitable_nodes(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     let allowed = "[{matchLabelExpressions: [{key: kubernetes.io/hostname, values: [agent-1, agent-2]}]}]";
     k.apply(&class("trusted", &format!("parameters: {{standbyInterval: 10s}}\nallowedTopologies: {allowed}")))?;
     let app = Application::start(hosts, "trusted", "trusted", &["data"])?;
-    k.run("-n trusted wait pvc/data-db-0 --for=condition=StandbyCopy --timeout=120s")?;
+    k.run("-n trusted wait pvc/data-db-0 --for=condition=StandbyCopy")?;
     ensure!(app.row()?["standby"]["node"] == "agent-2", "{}", app.row()?);
 
     app.refused("move data-db-0 --to server-1", &["allowedTopologies"])?;

@@ -229,7 +229,7 @@ fn forgetful_snapshot(site: &Site<'_>) -> anyhow::Result<()> {
     let mount =
         json!([{"op": "add", "path": "/spec/template/spec/containers/0/volumeMounts/0/readOnly", "value": true}]);
     site.k.run(&format!("-n plain patch statefulset db --type=json -p '{mount}'"))?;
-    site.k.run("-n plain rollout status statefulset db --timeout=90s")?;
+    site.k.run("-n plain rollout status statefulset db")?;
     site.k.run("annotate pv plain coracle.io/data-node- coracle.io/copies-")?;
     site.k.until("get pv plain -o jsonpath={.metadata.annotations}", |all| all.contains("ReadOnly"))?;
     site.hosts[0].coracle("snapshot save").map(drop)

@@ -130,7 +130,7 @@ fn first_backup(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     refused(&hosts[0], "status", &["new/data-db-0", "without a backup"])?;
     refused(&hosts[0], &drill, &["cannot be restored: new/data-db-0"])?;
 
-    k.run("-n new wait --for=condition=BackedUp pvc/data-db-0 --timeout=120s")?;
+    k.run("-n new wait --for=condition=BackedUp pvc/data-db-0")?;
     ensure!(backups(&app)?[0]["kind"] == "scheduled", "{:?}", backups(&app)?);
     wait_members(&hosts[0], AGENT)?;
     hosts[0].coracle(&drill)?;

@@ -94,7 +94,7 @@ fn returning_node(hosts: &mut [Host]) -> anyhow::Result<()> {
         "-n pair patch statefulset db -p '{}'",
         json!({"spec": {"replicas": 2, "template": {"spec": pod}}})
     ))?;
-    k.run("-n pair rollout status statefulset db --timeout=90s")?;
+    k.run("-n pair rollout status statefulset db")?;
     app.write("saved")?;
     app.volume("backup --all")?;
     app.write("later")?;

@@ -76,7 +76,7 @@ impl Year<'_> {
         self.saved.clear();
 
         let k = self.hosts[0].kubectl()?;
-        k.run("delete namespace shop --timeout=120s")?;
+        k.run("delete namespace shop")?;
         k.until("get pv -o name", |names| names.trim().is_empty())?;
         k.apply(MANIFEST)?;
         version_in_pod(&self.hosts[0])?;
@@ -118,6 +118,6 @@ pub(super) fn use_shop_on_copy(spare: &Host) -> anyhow::Result<()> {
     write_in_pod(spare, VERSION_OF_COPY)?;
     spare.coracle("volume backup -n shop data")?;
 
-    k.run("delete namespace shop --timeout=120s")?;
+    k.run("delete namespace shop")?;
     k.until("get pv -o name", |names| names.trim().is_empty()).map(drop)
 }

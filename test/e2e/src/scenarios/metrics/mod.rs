@@ -37,7 +37,7 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
         let k = &cluster.kubectl;
         let source = format!("hostPath: {{path: '{}'}}", fresh_directory("metrics")?.display());
         k.apply(&(claim("metrics", "data", &source) + POD))?;
-        k.run("-n metrics wait --for=condition=Ready pod/steady --timeout=60s")?;
+        k.run("-n metrics wait --for=condition=Ready pod/steady")?;
         k.until_ok("-n metrics exec steady -- ls /tmp/written")?;
         containers(k)?;
 
