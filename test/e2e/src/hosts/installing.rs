@@ -24,6 +24,7 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
         let programs = root.join("usr/local/bin");
         let unpacked = step("install unpacks, twice the same", || install(host, &root))?;
         step("install talks to systemd, or refuses", || with_systemd(host, &unpacked.join("install.sh")))?;
+        step("the one line asks for tar first", || needs_tar(host, &unpacked.join("install.sh")))?;
         host.launch("server")?;
         let k = host.kubectl()?;
         wait_nodes(&k, hosts, 1)?;
@@ -31,11 +32,12 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
         host.run("mkdir /run/media")?;
         host.run("mount -t tmpfs --make-shared media /run/media")?;
         k.apply(EVERYTHING)?;
-        k.run("wait --for=condition=Ready pod/everything --timeout=60s")?;
+        k.run("wait --for=condition=Ready pod/everything")?;
         let uid = k.run("get pod everything -o 'jsonpath={.metadata.uid}'")?;
         let others = Others::begin(host)?;
         ensure!(!traces(host)?.is_empty(), "nothing is seen of a cluster that runs");
 
+        step("unknown arguments stop and remove nothing", || refuses_unknown_arguments(host, &programs))?;
         step("killall ends everything of ours", || {
             let disks = ["/run/media/films/usb", "/var/lib/coracle/agent/images"];
             for disk in disks {
@@ -303,6 +305,41 @@ fn keeps_its_url(host: &Host, installer: impl Fn() -> Command) -> anyhow::Result
     let urls: Vec<_> = stored.lines().filter_map(|line| line.strip_prefix("CORACLE_URL=")).collect();
     ensure!(urls == ["https://192.0.2.1:6443"], "the server's variables are {stored}");
     host.run("rm /etc/coracle/coracle.env").map(drop)
+}
+
+/// Without tar and without a package manager, the script for a pipe stops before it downloads anything.
+fn needs_tar(host: &Host, script: &Path) -> anyhow::Result<()> {
+    for downloader in ["curl", "wget"] {
+        host.stand_in(downloader, "#!/bin/sh\necho 'error: a download has begun' >&2\nexit 1\n")?;
+    }
+    let hidden = hide_programs(host, "tar apt-get dnf microdnf yum zypper apk pacman")?;
+    let mut line = host.command(Path::new("sh"));
+    line.stdin(fs::File::open(script)?).env("INSTALL_CORACLE_URL", format!("http://{}", host.address));
+    is_refused(&mut line, "tar is missing")?;
+
+    hidden.iter().try_for_each(|file| host.run(&format!("umount {file}")).map(drop))?;
+    ["curl", "wget"].into_iter().try_for_each(|downloader| host.remove_stand_in(downloader))
+}
+
+/// Covers every copy of these programs on a host, and returns the covered files.
+pub(super) fn hide_programs(host: &Host, names: &str) -> anyhow::Result<Vec<String>> {
+    let find = format!("PATH=$PATH:/usr/sbin; type -ap {names} | xargs -r realpath | sort -u");
+    let found = String::from_utf8(host.command(Path::new("bash")).args(["-c", &find]).output()?.stdout)?;
+    found.lines().map(|file| host.run(&format!("mount --bind /dev/null {file}")).map(|_| file.to_owned())).collect()
+}
+
+/// Nobody is at a terminal, so a removal would ask no question.
+fn refuses_unknown_arguments(host: &mut Host, programs: &Path) -> anyhow::Result<()> {
+    for script in ["coracle-killall", "coracle-uninstall"] {
+        for argument in ["--version", "--no-purge", "-n", "now"] {
+            let output = host.command(&programs.join(script)).arg(argument).output()?;
+            let why = String::from_utf8_lossy(&output.stderr);
+            let is_named = why.starts_with("error: ") && why.contains(argument);
+            ensure!(!output.status.success() && is_named, "{script} {argument} is not refused: {why}");
+            host.check_alive()?;
+        }
+    }
+    host.run("test -d /var/lib/coracle/server/db").map(drop)
 }
 
 /// Runs a script, which must fail with one error that contains `part`.

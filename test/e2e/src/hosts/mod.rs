@@ -65,6 +65,7 @@ mod stateful;
 mod store;
 mod store_faults;
 pub mod suites;
+mod systemd;
 mod terminal;
 mod together;
 mod topologies;
@@ -228,6 +229,8 @@ impl Host {
         let path = std::env::var("PATH").unwrap_or_default();
         command.arg(program).current_dir("/").stdin(Stdio::null());
         command.env("PATH", format!("{}:{path}", self.stand_ins().display()));
+        // The README tells people to export it, and `coracle kubectl` would then ask their own cluster.
+        command.env_remove("KUBECONFIG");
         command
     }
 

@@ -66,14 +66,12 @@ fn prepare(host: &Host, public_key: &str) -> anyhow::Result<()> {
         let source = if Path::new(path).is_file() { own.join(files[0].0) } else { own };
         host.run(&format!("mount --bind {} {path}", source.display())).map(drop)
     };
-    let log = host.log_path().display().to_string();
-    let systemctl = include_str!("systemctl.py").replace("@LOG@", &log);
-    let journalctl = format!("#!/bin/sh\ntail {log}\n");
+    let systemd = super::systemd::stand_ins(host);
     let users = "root:*:0:0::/run:/bin/sh\nadmin:*:4242:0::/run:/bin/sh\nsshd:*:4243:65534::/run:/bin/false\n";
     cover("/etc/passwd", &[("passwd", users, 0o644)])?;
     cover("/etc/hosts", &[("hosts", &format!("127.0.0.1 localhost {}\n", host.name), 0o644)])?;
     cover("/etc/sudoers.d", &[("admin", "admin ALL=(ALL) NOPASSWD: ALL\n", 0o440)])?;
-    cover("/usr/local/sbin", &[("systemctl", &systemctl, 0o755), ("journalctl", &journalctl, 0o755)])?;
+    cover("/usr/local/sbin", &systemd.each_ref().map(|(name, script)| (*name, script.as_str(), 0o755)))?;
     ["/usr/local/bin", "/usr/local/lib", "/etc/systemd/system"].into_iter().try_for_each(|path| cover(path, &[]))?;
     host.run("mkdir -p /run/systemd/system /run/sshd")?;
     Ok(fs::write(host.proc_dir().join("root/run/keys"), public_key)?)

@@ -8,20 +8,13 @@ use anyhow::ensure;
 use super::page::Page;
 use super::{HOME, Manual, machine};
 use crate::host::{binary, repository, work_dir};
+use crate::hosts::installing::hide_programs;
 use crate::hosts::registry::{Image, PASSWORD, Registry, USER};
 use crate::hosts::together::step;
 use crate::hosts::{Host, explained};
 use crate::kubectl::eventually;
 
 const PAGE: &str = "docs/air-gap.md";
-const HIDE_PROGRAMS: &str = r#"#!/bin/bash -e
-mount -t tmpfs -o mode=755 programs /usr/local/lib
-PATH=$PATH:/usr/sbin
-for file in $(type -ap containerd containerd-shim-runc-v2 runc crun nft kubectl); do
-    mount --bind /dev/null "$file"
-done
-rm /var/lib/coracle/agent/images/*
-"#;
 
 pub fn followed() -> anyhow::Result<()> {
     step("pack the full archive", pack)?;
@@ -29,8 +22,9 @@ pub fn followed() -> anyhow::Result<()> {
     let page = Page::new(&manual, PAGE);
     explained(vec![machine("server-1", 1)?], |hosts| {
         let server = &hosts[0];
-        server.stand_in("hide-programs", HIDE_PROGRAMS)?;
-        server.run("hide-programs")?;
+        server.run("mount -t tmpfs -o mode=755 programs /usr/local/lib")?;
+        hide_programs(server, "containerd containerd-shim-runc-v2 runc crun nft kubectl")?;
+        server.run("find /var/lib/coracle/agent/images -type f -delete")?;
 
         step("save an image", || {
             let hub = Registry::start(5000, None)?;
