@@ -36,16 +36,13 @@ impl Machine {
             System::Kubernetes => ("peer", Host::start("third", 3)?),
         };
         let disk = mount_disk(&host)?;
-        // crun refuses a machine that has both versions of cgroups mounted.
-        let _ = host.run("umount /sys/fs/cgroup/unified");
 
         let target = match system {
             System::Kubernetes => start_kubernetes(&host)?,
-            // Each runs with the runtime that its installation chooses.
-            System::Coracle => start_coracle(&mut host, "server --default-runtime crun")?,
+            System::Coracle => start_coracle(&mut host)?,
             System::Previous(program) => {
                 host.program = program;
-                start_coracle(&mut host, "server")?
+                start_coracle(&mut host)?
             }
         };
         Ok(Self { name, host, target: target.over_http2(), disk })
@@ -72,8 +69,8 @@ fn mount_disk(host: &Host) -> anyhow::Result<String> {
     Ok(devices.lines().last().and_then(|path| path.strip_prefix("/dev/")).context("no loop device")?.to_owned())
 }
 
-fn start_coracle(host: &mut Host, arguments: &str) -> anyhow::Result<Target> {
-    host.launch(arguments)?;
+fn start_coracle(host: &mut Host) -> anyhow::Result<Target> {
+    host.launch("server")?;
     hosts::wait_nodes(&host.kubectl()?, std::slice::from_mut(host), 1)?;
     host.target()
 }
