@@ -5,6 +5,7 @@
 # The files that suites need, by the variable that names them. hack/prove sets those that begin with DIST.
 declare -A inputs=(
     [OLD_RELEASE]="the archive of the last release"
+    [OLD_FULL_RELEASE]="the full archive of the last release"
     [OLD_BINARY]="the program of the last release, or OLD_RELEASE for its archive"
     [E2E]="e2e.test of a Kubernetes release"
     [GINKGO]="ginkgo of the same release"
@@ -15,6 +16,7 @@ declare -A inputs=(
     [TRAEFIK_CHART]="the directory of Traefik's chart"
     [KUBE_PROMETHEUS]="the directory manifests of kube-prometheus"
     [DIST_ARCHIVE]="the archive of hack/dist"
+    [DIST_FULL]="the full archive of hack/dist"
     [DIST_PACKAGE]="the Debian package of hack/dist"
     [DIST_IMAGE]="the container image of hack/dist"
     [DIST_ARM64]="the package of hack/dist --architecture arm64"
@@ -22,7 +24,8 @@ declare -A inputs=(
 
 # A release needs these suites. The others run on main.
 # shellcheck disable=SC2034 # for hack/prove
-gate=(install-archive install-package upgrade-node upgrade-fleet last-release ci-scenarios long-hosts chaos-histories chaos-kills upstream-e2e-conformance bench-api)
+gate=(install-archive install-package upgrade-node upgrade-fleet last-release ci-scenarios long-hosts machine-debian chaos-histories chaos-kills
+    upstream-e2e-conformance bench-api)
 
 suites=()
 declare -A number_of subject_of minutes_of needs_of command_of
@@ -57,8 +60,9 @@ suite long-three-servers binary 20 '' 'hack/test --e2e --three-servers && hack/t
 suite fleet-main binary 15 'micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_ --skip fleet_comes_from_one_file --skip fleet_is_monitored'
 suite fleet-monitoring binary 2 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_is_monitored'
 
-suite machine-amd64 files 70 'OLD_RELEASE DIST_PACKAGE DIST_IMAGE' \
-    'test/machine/run --dist "$(dirname "$DIST_IMAGE")" --from "$OLD_RELEASE"'
+suite machine-debian files 45 'OLD_RELEASE OLD_FULL_RELEASE DIST_ARCHIVE DIST_FULL' \
+    'test/machine/debian --dist "$(dirname "$DIST_FULL")" --from "$OLD_RELEASE" --from-full "$OLD_FULL_RELEASE"'
+suite machine-amd64 files 60 'DIST_ARCHIVE DIST_PACKAGE DIST_IMAGE' 'test/machine/run --dist "$(dirname "$DIST_IMAGE")"'
 suite machine-fedora binary 15 '' 'test/machine/run --binary "$CORACLE_BINARY" --fedora'
 suite machine-lxc binary 5 '' 'test/machine/lxc --binary "$CORACLE_BINARY" && test/machine/lxc --binary "$CORACLE_BINARY" --unprivileged'
 suite machine-arm64 files 30 DIST_ARM64 'test/machine/arm64 --dist "$(dirname "$DIST_ARM64")"'
