@@ -18,6 +18,7 @@ mod definitions;
 mod dev;
 mod drain;
 mod drive;
+mod finished_pods;
 mod group;
 mod growth;
 mod hollow;
@@ -62,6 +63,9 @@ enum Options {
     Chart(chart::Options),
     /// Measure a node: startup, pods, idle cost
     Node {
+        /// Instead, measure the memory that so many finished pods of a Job hold on an agent, such as 1500
+        #[arg(long, value_name = "COUNT")]
+        finished_pods: Option<usize>,
         /// File for the rows, as JSON
         #[arg(long, default_value = "build/bench-node.json")]
         output: PathBuf,
@@ -213,7 +217,8 @@ fn main() -> ExitCode {
         {
             return e2e::host::enter();
         }
-        Options::Node { output } => run(node::all, &output),
+        Options::Node { finished_pods: None, output } => run(node::all, &output),
+        Options::Node { finished_pods: Some(pods), output } => run(|report| finished_pods::all(pods, report), &output),
         Options::Images { output } => run(images::all, &output),
         Options::Dev { output } => run(dev::all, &output),
         Options::Archive { output } => run(archive::all, &output),

@@ -167,12 +167,12 @@ fn with_pods(cluster: &Cluster, report: &mut Report) -> anyhow::Result<()> {
     cluster.kubectl.run("delete deployment web --cascade=foreground").map(drop)
 }
 
-fn sum(processes: &[u32], read: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+pub fn sum(processes: &[u32], read: fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<f64> {
     processes.iter().copied().map(read).sum()
 }
 
 /// The processes of a program in the same network namespace as `pid`.
-fn beside(pid: u32, program: &str) -> anyhow::Result<Vec<u32>> {
+pub fn beside(pid: u32, program: &str) -> anyhow::Result<Vec<u32>> {
     let network = |pid: u32| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     let runs = |pid: u32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == program);
     let all = std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());

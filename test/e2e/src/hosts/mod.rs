@@ -18,6 +18,7 @@ mod cluster_settings;
 mod cut_off;
 pub mod dev;
 mod faults;
+mod finished_pods;
 mod fleet;
 mod groups;
 pub mod growth;
@@ -90,6 +91,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 
+pub use self::finished_pods::start_short_job;
 pub use self::joining::wait_members;
 pub use self::scenarios::{Scenario, explain, explained, wait_nodes, wait_ready_nodes};
 pub use self::together::{hosts, start};

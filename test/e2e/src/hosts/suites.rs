@@ -46,6 +46,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("partial_faults_of_machines_are_named", super::partial_faults::of_machines),
     ("a_rolling_upgrade_loses_nothing", super::upgrade::rolls),
     ("an_editors_texts_harm_no_other_team", super::growth::teams::stay_apart_with_texts),
+    ("finished_pods_leave_no_address", super::finished_pods::leave_no_address),
     ("an_administrators_year", super::year::played),
     ("volume_operations_choose_the_right_data", super::volumes::operations::chosen_right),
     ("an_undo_takes_one_application", super::volumes::undo::one_application),

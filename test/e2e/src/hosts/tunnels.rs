@@ -1,8 +1,10 @@
 //! Servers reach kubelets whose port they cannot reach.
 
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 use testkit::Wait;
 
@@ -18,7 +20,7 @@ pub const CLOSE_KUBELET: &str =
     "nft table inet closed { chain in { type filter hook input priority 0; tcp dport 10250 drop; }; }";
 const NODES: [&str; 3] = ["server-1", "agent-1", "agent-2"];
 
-/// A server without a node reaches an agent behind a NAT, also after a crash of each.
+/// A server without a node reaches an agent behind a NAT, also after a crash of each. A broken stream is no success.
 pub fn carry_streams() -> anyhow::Result<()> {
     let router = NatRouter::start(30)?;
     explained(vec![Host::start("server-1", 1)?, router.start_host("agent-1", 11, 2)?], |hosts| {
@@ -29,15 +31,43 @@ pub fn carry_streams() -> anyhow::Result<()> {
         wait_nodes(k, hosts, 1)?;
         run_pods(k, &["agent-1"])?;
 
-        for host in hosts {
+        for host in &mut *hosts {
             host.kill()?;
             host.relaunch()?;
             let bytes = k.until_ok("get --raw /api/v1/namespaces/default/pods/agent-1:8080/proxy/bytes/300000")?.len();
             ensure!(bytes == 300_000, "{bytes} bytes came through the proxy");
             eventually(|| streams_pass(k, &["agent-1"]))?;
         }
-        Ok(())
+        step("exec fails if containerd ends", || exec_fails_without_containerd(k, &hosts[1]))
     })
+}
+
+/// The commands never end, so kubectl has no exit status that it could report as a success.
+fn exec_fails_without_containerd(k: &Kubectl, agent: &Host) -> anyhow::Result<()> {
+    let mut running = Vec::new();
+    for (protocol, has_websockets) in [("WebSocket", "true"), ("SPDY", "false")] {
+        let mut command = k.command(&format!("exec {} -- sh -c 'echo begun; exec sleep 3600'", agent.name));
+        command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", has_websockets);
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let mut line = String::new();
+        BufReader::new(child.stdout.as_mut().context("no output")?).read_line(&mut line)?;
+        ensure!(line == "begun\n", "exec over {protocol}: {:?}", child.wait_with_output()?);
+        running.push((protocol, child));
+    }
+
+    agent.run(&format!("kill {}", agent.run("cat /run/coracle/containerd/containerd.pid")?.trim()))?;
+    let mut wrong = Vec::new();
+    for (protocol, mut child) in running {
+        eventually(|| child.try_wait()?.with_context(|| format!("exec over {protocol} goes on")))?;
+        let output = child.wait_with_output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        println!("    {protocol}: {}, {said:?}", output.status);
+        if output.status.success() || said.trim().is_empty() {
+            wrong.push(protocol);
+        }
+    }
+    ensure!(wrong.is_empty(), "exec reports no error over {wrong:?}");
+    Ok(())
 }
 
 /// Two sites with equal addresses reach nothing but one port of a balancer, so they do not even have a pod network.
