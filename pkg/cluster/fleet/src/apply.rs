@@ -257,7 +257,8 @@ impl<'a> ApplyRun<'a> {
             }
             error => login.error(format!("{} did not become ready: {error}", facts.name)),
         };
-        self.fleet.in_time(machine, login.call("change", &arguments)).await.map_err(unready)?;
+        let warnings = self.fleet.in_time(machine, login.call("change", &arguments)).await.map_err(unready)?;
+        warnings.lines().for_each(|warning| self.fleet.tell(machine, warning));
         self.fleet.until(async || self.check_working(step).await).await.map_err(unready)?;
         self.fleet.in_time(machine, login.call("finish", &[])).await?;
         self.fleet.tell(machine, format!("ready after {:.1} s", begun.elapsed().as_secs_f32()));

@@ -161,6 +161,7 @@ check() {
 }
 
 # change ROLE MARK SETTINGS JOINING INSTALL FILES: writes the files, installs the staged archive if asked to, and restarts.
+# It prints the warnings of the installation.
 change() {
     [ "$1" = server ] && unit=coracle || unit=coracle-agent
     (
@@ -176,6 +177,7 @@ change() {
         [ -n "$5" ] || exit 0
         said=$(INSTALL_CORACLE_KEEP_FLAGS=1 INSTALL_CORACLE_SKIP_START=1 INSTALL_CORACLE_BIN_DIR=${program%/*} \
             sh "$staged"/*/install.sh "$1" 2>&1) || fail "${said##*error: }"
+        printf '%s\n' "$said" | sed -n 's/^==> \(warning: \)/\1/p'
     ) 9>/run/coracle-cluster-step.lock
     systemctl restart "$unit.service" 2>/dev/null ||
         fail "$unit did not start: $(journalctl --unit="$unit.service" --lines=20 --output=cat 2>/dev/null | sed -n 's/^error: //p' | tail -n 1)"

@@ -29,6 +29,11 @@ fn say(text: &str) {
     tell(&format!("==> {text}"));
 }
 
+/// `coracle cluster` shows these lines too, and finds them by their beginning.
+fn warn(text: &str) {
+    say(&format!("warning: {text}"));
+}
+
 /// One run of `install.sh`.
 struct Installation {
     variables: BTreeMap<String, String>,
@@ -139,7 +144,7 @@ impl Installation {
         self.put_service(&definition)?;
         start::service(self, &future)?;
         if let Some(problem) = pod_problem {
-            say(&format!("pods do not work here, as `coracle check-config` shows too: {problem}"));
+            warn(&format!("pods do not work here, as `coracle check-config` shows too: {problem}"));
         }
         Ok(())
     }

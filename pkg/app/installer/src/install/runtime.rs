@@ -5,7 +5,7 @@
 
 use super::checks::FutureService;
 use super::definition::ServiceDefinition;
-use super::{Installation, say};
+use super::{Installation, warn};
 
 const SETTING: &str = "default-runtime";
 const RUNC_FLAG: &str = "--default-runtime=runc";
@@ -49,11 +49,11 @@ fn without_crun(
 }
 
 fn announce_change(problem: &anyhow::Error, needs_flag: bool) {
-    say(&format!("changing from crun to runc for new pods, because only runc passes the trial here: {problem:#}"));
+    warn(&format!("changing from crun to runc for new pods, because only runc passes the trial here: {problem:#}"));
     if needs_flag {
-        say(&format!("the service gets the flag {RUNC_FLAG}, which overrides crun in your configuration"));
+        warn(&format!("the service gets the flag {RUNC_FLAG}, which overrides crun in your configuration"));
     }
-    say(
+    warn(
         "running pods keep crun; replace those with allowPrivilegeEscalation: false, as with `kubectl rollout restart`",
     );
 }
