@@ -16,6 +16,7 @@ mod clocks;
 mod clones;
 mod cluster_settings;
 mod cut_off;
+mod damaged_images;
 pub mod dev;
 mod faults;
 mod finished_pods;

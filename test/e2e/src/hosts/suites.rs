@@ -105,6 +105,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("the_guide_to_patching_is_followed", manual::patching::followed),
     ("the_guide_to_air_gap_is_followed", manual::air_gap::followed),
     ("a_lossy_server_gives_way", super::lossy::a_server_gives_way),
+    ("damaged_images_heal", super::damaged_images::heal),
     ("pulls_work_with_each_snapshotter", super::pulls::work_everywhere),
     ("installed_killed_and_uninstalled", installing::installed_and_removed),
     ("machines_that_miss_a_rotation_return", super::lockouts::end_with_a_token),
