@@ -171,7 +171,7 @@ fn mistakes(hosts: &[Host], good: &str) -> anyhow::Result<()> {
 
 /// The processes of Coracle, and the files of its configuration with their times.
 fn traces(hosts: &[Host]) -> anyhow::Result<String> {
-    let of = |host: &Host| host.run("find /etc/coracle /run/systemd /usr/local/bin -type f -printf %p_%T@\\n");
+    let of = |host: &Host| host.run("find /etc/coracle /run/units /usr/local/bin -type f -printf %p_%T@\\n");
     hosts.iter().map(of).collect()
 }
 

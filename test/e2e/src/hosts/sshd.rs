@@ -73,6 +73,6 @@ fn prepare(host: &Host, public_key: &str) -> anyhow::Result<()> {
     cover("/etc/sudoers.d", &[("admin", "admin ALL=(ALL) NOPASSWD: ALL\n", 0o440)])?;
     cover("/usr/local/sbin", &systemd.each_ref().map(|(name, script)| (*name, script.as_str(), 0o755)))?;
     ["/usr/local/bin", "/usr/local/lib", "/etc/systemd/system"].into_iter().try_for_each(|path| cover(path, &[]))?;
-    host.run("mkdir -p /run/systemd/system /run/sshd")?;
+    host.run("mkdir -p /run/systemd/system /run/units /run/sshd")?;
     Ok(fs::write(host.proc_dir().join("root/run/keys"), public_key)?)
 }

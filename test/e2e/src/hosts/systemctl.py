@@ -5,7 +5,7 @@ import fcntl, os, re, select, shlex, shutil, signal, socket, subprocess, sys
 LOG = "@LOG@"
 verb, *names = [word for word in sys.argv[1:] if not word.startswith("-")]
 unit = names[0].removesuffix(".service") if names else ""
-state = f"/run/systemd/{unit}"
+state = f"/run/units/{unit}"
 
 
 def pid() -> int:
@@ -37,7 +37,7 @@ def environment(notify_socket: str) -> dict[str, str]:
 def supervise() -> None:
     """Starts the program, and waits for its message or its end. It outlives its caller, as systemd would."""
     notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    os.makedirs("/run/systemd", exist_ok=True)
+    os.makedirs("/run/units", exist_ok=True)
     # With this directory and version 2, a node would ask systemd for control groups.
     if os.path.exists("/sys/fs/cgroup/cgroup.controllers"):
         shutil.rmtree("/run/systemd/system", ignore_errors=True)
