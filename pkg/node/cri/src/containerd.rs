@@ -68,9 +68,14 @@ impl Containerd {
         self.delete_lease(leases::DeleteRequest { id: lease.0, sync: false }).await
     }
 
-    /// Like [`Self::end_lease`], but returns only when containerd has removed what the lease alone has kept.
-    pub async fn end_lease_and_collect(&self, lease: Lease) -> Result<()> {
-        self.delete_lease(leases::DeleteRequest { id: lease.0, sync: true }).await
+    /// Returns when containerd has removed all that nothing refers to. Only the end of a lease can ask for that.
+    pub async fn collect_garbage(&self) -> Result<()> {
+        let lease = self.begin_lease("coracle-collection", "2100-01-01T00:00:00Z").await?;
+        match self.delete_lease(leases::DeleteRequest { id: lease.0, sync: true }).await {
+            // Another process has just done the same.
+            Err(Error::NotFound(_)) => Ok(()),
+            outcome => outcome,
+        }
     }
 
     async fn delete_lease(&self, request: leases::DeleteRequest) -> Result<()> {
@@ -182,7 +187,7 @@ impl Containerd {
         labels: BTreeMap<String, String>,
     ) -> Result<()> {
         if self.hold_blob(lease, digest).await? {
-            return self.label_blob(lease, digest, labels).await;
+            return self.label_blob(Some(lease), digest, labels).await;
         }
         let reference = format!("coracle-{digest}");
         let (failure, mut failed) = tokio::sync::oneshot::channel();
@@ -208,7 +213,13 @@ impl Containerd {
         }
     }
 
-    async fn label_blob(&self, lease: &Lease, digest: &str, labels: BTreeMap<String, String>) -> Result<()> {
+    /// Sets these labels of a blob. An empty value removes its label.
+    pub async fn label_blob(
+        &self,
+        lease: Option<&Lease>,
+        digest: &str,
+        labels: BTreeMap<String, String>,
+    ) -> Result<()> {
         if labels.is_empty() {
             return Ok(());
         }
@@ -216,7 +227,7 @@ impl Containerd {
         let info = content::Info { digest: digest.to_owned(), size: 0, labels };
         let request = content::UpdateRequest { info: Some(info), update_mask: Some(content::FieldMask { paths }) };
         let mut client = content::content_client::ContentClient::new(self.channel.clone());
-        client.update(in_namespace(request, Some(lease))?).await?;
+        client.update(in_namespace(request, lease)?).await?;
         Ok(())
     }
 

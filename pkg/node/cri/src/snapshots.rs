@@ -1,6 +1,7 @@
 //! containerd's snapshots: the unpacked layers of images, and the writable layers of containers above them.
 
 use futures::TryStreamExt as _;
+use tonic::Code;
 
 use crate::containerd::{Containerd, in_namespace};
 use crate::containerd_proto::snapshots::snapshots_client::SnapshotsClient;
@@ -34,11 +35,12 @@ impl Containerd {
         Ok(all.into_iter().map(Snapshot::from).collect())
     }
 
-    /// Removes a snapshot whatever refers to it. containerd refuses one that another is built on.
-    pub async fn remove_snapshot(&self, snapshotter: &str, name: &str) -> Result<()> {
+    /// Removes a snapshot whatever refers to it, but leaves one that has a child. containerd still counts the children that
+    /// its garbage collection has removed, so only that can remove their parent.
+    pub async fn remove_childless_snapshot(&self, snapshotter: &str, name: &str) -> Result<()> {
         let request = RemoveSnapshotRequest { snapshotter: snapshotter.to_owned(), key: name.to_owned() };
         match SnapshotsClient::new(self.channel.clone()).remove(in_namespace(request, None)?).await {
-            Err(status) if status.code() != tonic::Code::NotFound => Err(status.into()),
+            Err(status) if !matches!(status.code(), Code::NotFound | Code::FailedPrecondition) => Err(status.into()),
             _ => Ok(()),
         }
     }

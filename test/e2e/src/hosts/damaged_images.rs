@@ -39,6 +39,7 @@ pub fn heal() -> anyhow::Result<()> {
             let host = &mut hosts[0];
             step("layers and a blob that missed the disk return", || unsynced_files_return(host))?;
             step("synced layers stay", || synced_layers_stay(host))?;
+            step("the pause image that an earlier version broke returns", || inherited_pause_returns(host))?;
             step("a broken image is removed and pulled again", || removal_heals(host))
         })?;
     }
@@ -62,19 +63,35 @@ fn reboot(host: &mut Host, meanwhile: impl FnOnce(&Path) -> anyhow::Result<()>) 
     host.relaunch()
 }
 
-fn empty_programs(disk: &Path) -> anyhow::Result<()> {
-    shell(&format!("find {} -type f -name web -exec truncate --size=0 {{}} +", disk.join(LAYERS).display())).map(drop)
+/// Empties the files of this name in all layers.
+fn empty(disk: &Path, name: &str) -> anyhow::Result<()> {
+    shell(&format!("find {} -type f -name {name} -exec truncate --size=0 {{}} +", disk.join(LAYERS).display()))
+        .map(drop)
+}
+
+/// Gives each layer a child that the garbage collection removes, as after an interrupted pull. containerd then refuses to
+/// remove the layer itself.
+fn lose_children(host: &Host) -> anyhow::Result<()> {
+    for (number, (name, _)) in layers(host)?.into_iter().enumerate() {
+        host.run(&format!("{CTR} snapshots prepare child-{number} {name}"))?;
+        host.run(&format!("{CTR} snapshots label child-{number} containerd.io/gc.root="))?;
+    }
+    host.run(&format!("{CTR} leases create --id collection"))?;
+    host.run(&format!("{CTR} leases delete --sync collection"))?;
+    ensure!(!host.run(&format!("{CTR} snapshots list"))?.contains("child-"), "the children have stayed");
+    Ok(())
 }
 
 fn unsynced_files_return(host: &mut Host) -> anyhow::Result<()> {
     let k = host.kubectl()?;
     PODS.iter().try_for_each(|(pod, image)| run_on(&k, pod, NODE, image))?;
     all_answer(host)?;
+    lose_children(host)?;
 
     reboot(host, |disk| {
         fs::write(disk.join(RECORD), json!({"boot": "the last", "layers": {}}).to_string())?;
-        empty_programs(disk)?;
-        shell(&format!("find {} -type f -name pause -exec truncate --size=0 {{}} +", disk.join(LAYERS).display()))?;
+        empty(disk, "web")?;
+        empty(disk, "pause")?;
         let deleted = shell(&format!("find {} -size +{LARGE}c -print -delete", disk.join(BLOBS).display()))?;
         ensure!(deleted.lines().count() == 1, "the test has deleted these blobs: {deleted}");
         Ok(())
@@ -109,10 +126,18 @@ fn synced_layers_stay(host: &mut Host) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn inherited_pause_returns(host: &mut Host) -> anyhow::Result<()> {
+    reboot(host, |disk| {
+        fs::remove_file(disk.join(RECORD))?;
+        empty(disk, "pause")
+    })?;
+    all_answer(host)
+}
+
 fn removal_heals(host: &Host) -> anyhow::Result<()> {
     let k = host.kubectl()?;
     k.run("delete pods --all --grace-period=1")?;
-    empty_programs(&host.dir)?;
+    empty(&host.dir, "web")?;
     // The label keeps a layer from containerd's garbage collection, as a lease or another image does.
     for (name, _) in layers(host)? {
         host.run(&format!("{CTR} snapshots label {name} containerd.io/gc.root=test"))?;

@@ -26,6 +26,7 @@ use kubelet_base::warn_once;
 use rustix::process::{Pid, PidfdFlags, Signal};
 use tokio::io::unix::AsyncFd;
 
+pub use self::formats::ContainerdVersion;
 use crate::registries::{RegistriesFile, RegistriesFileError};
 
 /// The startup timeout; most of that time goes into loading images and containers.
@@ -112,7 +113,7 @@ impl ContainerdOptions {
             self,
             &find("runc").ok_or(Error::MissingRunc)?,
             &settings::HostFeatures {
-                version: formats::ContainerdVersion::installed(),
+                version: ContainerdVersion::installed(),
                 ..settings::HostFeatures::detect(default_snapshotter)
             },
         )

@@ -3,7 +3,7 @@
 //! The node syncs the layers that containerd has unpacked, and then records them. After a boot it discards all other layers.
 //! containerd's own `image_pull_with_sync_fs` would not do: 1.6 lacks it, and it covers neither imports nor the pause image.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
 use std::io;
 use std::ops::RangeInclusive;
@@ -24,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use super::ImageManager;
 use super::node_images::{CONTAINERD_TIMEOUT, EVENTS_AT_ONCE};
 use crate::layers::{LayerStore, plan};
+use crate::needed::NeededImages;
 
 const RECORD: &str = "synced-layers.json";
 /// The layers of one image share a sync, and a pod that is starting does not compete with it.
@@ -96,16 +97,31 @@ impl ImageManager {
         if lost > 0 {
             tracing::info!(lost, "a power cut has lost blobs of images; they are downloaded again");
         }
-        // Earlier versions keep no record, and pods that run already show that one of them has run in this boot.
-        if let Some(record) = record
-            && !has_running_pods(runtime).await?
-        {
+        // Pods that run already were started in this boot, by a version that keeps no record.
+        if !has_running_pods(runtime).await? {
+            let record = match record {
+                Some(record) => record,
+                None => self.inherited_layers(&store).await?,
+            };
             self.discard_unsynced(&store, &record).await?;
         }
         Ok(SyncedLayers::of(boot, &store.snapshots().await?).write(file).await?)
     }
 
-    /// The containers above these layers ended with the last boot, so their snapshots go too.
+    /// The layers of a version without a record count as synced, and `coracle image rm` replaces a broken one. That command
+    /// refuses the sandbox image, without which no pod starts, so its layers are left out.
+    async fn inherited_layers(&self, store: &LayerStore<'_>) -> Result<SyncedLayers, cri::Error> {
+        let of_sandboxes = NeededImages::irreplaceable(HashSet::new(), self.sources.private.as_ref());
+        let mut tops = Vec::new();
+        for image in self.service.list_images().await?.iter().filter(|image| of_sandboxes.contains(image)) {
+            tops.extend(store.top_layer(image).await?);
+        }
+        let snapshots = store.snapshots().await?;
+        let doubted = plan::with_parents(&snapshots, tops.iter().map(String::as_str));
+        Ok(SyncedLayers::of("", snapshots.iter().filter(|it| !doubted.contains(it.name.as_str()))))
+    }
+
+    /// No pod runs, so the snapshots of the containers above these layers go too.
     async fn discard_unsynced(&self, store: &LayerStore<'_>, record: &SyncedLayers) -> Result<(), cri::Error> {
         let snapshots = store.snapshots().await?;
         let unsynced: BTreeSet<&str> =
@@ -155,12 +171,17 @@ async fn has_running_pods(runtime: &dyn RuntimeService) -> Result<bool, cri::Err
 
 /// The calls behind these leases ended with their boot. They hold unsynced parts of downloads and layers for up to a day.
 async fn end_leases_of_earlier_boots(containerd: &Containerd) -> Result<(), cri::Error> {
-    let leases = containerd.temporary_leases().await?;
+    let mut leases = containerd.temporary_leases().await?;
     let this_boot = seconds_of_this_boot();
-    for (lease, _) in leases.into_iter().filter(|(_, created)| !this_boot.contains(created)) {
-        containerd.end_lease_and_collect(lease).await?;
+    leases.retain(|(_, created)| !this_boot.contains(created));
+    if leases.is_empty() {
+        return Ok(());
     }
-    Ok(())
+
+    for (lease, _) in leases {
+        containerd.end_lease(lease).await?;
+    }
+    containerd.collect_garbage().await
 }
 
 /// The range of Unix times. It has an end, because a machine without a clock may boot into the past.

@@ -16,7 +16,7 @@ use crate::needed::NeededImages;
 pub enum RemoveError {
     #[error("this node has no image {0}")]
     NotFound(String),
-    #[error("a container uses {0}; delete its pod first")]
+    #[error("a container uses {0}; delete its pod first, or scale its workload to 0")]
     InUse(String),
     #[error("every pod needs {0}")]
     Pinned(String),
@@ -67,22 +67,22 @@ impl NodeImageStore {
         if let Some(file) = tags.iter().find_map(|tag| file_with(&self.root_dir, tag)) {
             return Err(RemoveError::InDirectory { name: name.to_owned(), file });
         }
-        match &tags[..] {
-            [tag] if image.repo_tags.len() > 1 => self.runtime.containerd().delete_image_name(tag).await?,
-            _ if self.used().await?.contains(&image) => return Err(RemoveError::InUse(name.to_owned())),
-            _ => self.remove_with_layers(&image).await?,
+        let has_other_tags = tags.len() == 1 && image.repo_tags.len() > 1;
+        if !has_other_tags && self.used().await?.contains(&image) {
+            return Err(RemoveError::InUse(name.to_owned()));
         }
-        Ok(edit_record(&self.root_dir, |all| all.retain(|known| !tags.contains(known)))?)
-    }
 
-    /// People remove an image because it is broken, so the next pull must not find its layers unpacked. Leases and other
-    /// images would keep them. Layers that a container uses stay.
-    async fn remove_with_layers(&self, image: &v1::Image) -> Result<(), cri::Error> {
+        // People remove an image because it is broken, so the next pull must not find its layers unpacked. Leases, other
+        // tags and other images would keep them.
         let containerd = self.runtime.containerd();
         if let Some(store) = LayerStore::of(&containerd, &self.runtime).await? {
-            store.discard_layers_of(image).await?;
+            store.discard_layers_of(&image).await?;
         }
-        self.runtime.remove_image(&image.id).await
+        match &tags[..] {
+            [tag] if has_other_tags => containerd.delete_image_name(tag).await?,
+            _ => self.runtime.remove_image(&image.id).await?,
+        }
+        Ok(edit_record(&self.root_dir, |all| all.retain(|known| !tags.contains(known)))?)
     }
 
     /// Takes these names from their images, so that the next pod pulls them. Containers keep running.

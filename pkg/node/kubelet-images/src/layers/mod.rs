@@ -76,9 +76,13 @@ impl<'a> LayerStore<'a> {
         Ok(lost)
     }
 
-    async fn top_layer(&self, image: &v1::Image) -> Result<Option<String>, cri::Error> {
+    pub async fn top_layer(&self, image: &v1::Image) -> Result<Option<String>, cri::Error> {
         let labels = self.containerd.blob_labels(&image.id).await?;
-        Ok(labels.and_then(|mut labels| labels.remove(&format!("{TOP_LAYER_LABEL}{}", self.snapshotter))))
+        Ok(labels.and_then(|mut labels| labels.remove(&self.top_layer_label())))
+    }
+
+    fn top_layer_label(&self) -> String {
+        format!("{TOP_LAYER_LABEL}{}", self.snapshotter)
     }
 
     /// The digests of the image's layers, as far as its manifest keeps their blobs.
@@ -101,30 +105,40 @@ impl<'a> LayerStore<'a> {
         Ok(!found.is_empty() && !found.contains(&false))
     }
 
-    /// The images that need one of these snapshots and lack a blob to unpack it again, each with its top layer.
-    /// `discard_unpacked_layers` in containerd's configuration leaves such images.
-    pub async fn images_without_blobs(&self, snapshots: &[&str]) -> Result<Vec<(v1::Image, String)>, cri::Error> {
+    /// The images whose top layer is one of these snapshots, each with its name.
+    async fn images_on(&self, snapshots: &[&str]) -> Result<Vec<(v1::Image, String)>, cri::Error> {
         let mut found = Vec::new();
         for image in self.images.list_images().await? {
-            if let Some(top) = self.top_layer(&image).await?
-                && snapshots.contains(&top.as_str())
-                && !self.has_all_blobs(&image).await?
-            {
+            let top = self.top_layer(&image).await?.filter(|top| snapshots.contains(&top.as_str()));
+            found.extend(top.map(|top| (image, top)));
+        }
+        Ok(found)
+    }
+
+    /// Those of them that lack a blob to be unpacked again, as `discard_unpacked_layers` in containerd's configuration leaves them.
+    pub async fn images_without_blobs(&self, snapshots: &[&str]) -> Result<Vec<(v1::Image, String)>, cri::Error> {
+        let mut found = Vec::new();
+        for (image, top) in self.images_on(snapshots).await? {
+            if !self.has_all_blobs(&image).await? {
                 found.push((image, top));
             }
         }
         Ok(found)
     }
 
-    /// Removes the snapshots in this order.
+    /// Removes the snapshots in this order. Those that containerd refuses go with its garbage collection, once no image refers
+    /// to them.
     pub async fn discard(&self, snapshots: &[&str]) -> Result<(), cri::Error> {
-        for name in snapshots {
-            self.containerd.remove_snapshot(&self.snapshotter, name).await?;
+        for (image, _) in self.images_on(snapshots).await? {
+            self.containerd.label_blob(None, &image.id, [(self.top_layer_label(), String::new())].into()).await?;
         }
-        Ok(())
+        for name in snapshots {
+            self.containerd.remove_childless_snapshot(&self.snapshotter, name).await?;
+        }
+        self.containerd.collect_garbage().await
     }
 
-    /// Discards the layers of an image and those that are built on them, unless a container or an unpack uses them.
+    /// Discards the layers of an image and those that are built on them, unless they are in use or cannot be unpacked again.
     pub async fn discard_layers_of(&self, image: &v1::Image) -> Result<(), cri::Error> {
         let Some(top) = self.top_layer(image).await? else { return Ok(()) };
         let snapshots = self.snapshots().await?;
@@ -132,8 +146,8 @@ impl<'a> LayerStore<'a> {
         let mut kept: BTreeSet<&str> =
             snapshots.iter().filter(|it| !it.is_committed).map(|it| it.name.as_str()).collect();
 
-        let others = self.images_without_blobs(&plan::to_discard(&snapshots, &doubted, &kept)).await?;
-        kept.extend(others.iter().filter(|(other, _)| other.id != image.id).map(|(_, top)| top.as_str()));
+        let incomplete = self.images_without_blobs(&plan::to_discard(&snapshots, &doubted, &kept)).await?;
+        kept.extend(incomplete.iter().map(|(_, top)| top.as_str()));
         self.discard(&plan::to_discard(&snapshots, &doubted, &kept)).await
     }
 }
