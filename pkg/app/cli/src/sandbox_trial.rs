@@ -99,7 +99,7 @@ fn try_with(options: &ContainerdOptions, scratch: &Path) -> anyhow::Result<()> {
         let shutdown = Shutdown::new();
         let outcome = async {
             let runtime = containerd::supervise(options, &shutdown).await?;
-            let trial = try_pod(&runtime, scratch, options.default_runtime.as_deref());
+            let trial = try_pod(&runtime, scratch, options.default_runtime.as_deref().unwrap_or("runc"));
             timeout(START_LIMIT, trial).await.context("the pod does not start")?
         };
         let outcome = outcome.await;
@@ -110,7 +110,7 @@ fn try_with(options: &ContainerdOptions, scratch: &Path) -> anyhow::Result<()> {
     })
 }
 
-async fn try_pod(runtime: &RemoteRuntime, scratch: &Path, default_runtime: Option<&str>) -> anyhow::Result<()> {
+async fn try_pod(runtime: &RemoteRuntime, scratch: &Path, handler: &str) -> anyhow::Result<()> {
     kubelet_images::import::pause(&runtime.containerd(), runtime, &tokio::sync::Mutex::default()).await?;
 
     let has_systemd = containerd::uses_systemd_cgroups();
@@ -131,11 +131,12 @@ async fn try_pod(runtime: &RemoteRuntime, scratch: &Path, default_runtime: Optio
         }),
         ..Default::default()
     };
-    let id = runtime.run_pod_sandbox(config.clone(), "").await?;
+    let id =
+        runtime.run_pod_sandbox(config.clone(), "").await.with_context(|| format!("under {handler}, no pod starts"))?;
 
     let outcome = async {
         reach(runtime, &id).await?;
-        judge_signal(send_signal(runtime, &id, config).await?, default_runtime.unwrap_or("runc"))
+        judge_signal(send_signal(runtime, &id, config).await?, handler)
     };
     let outcome = outcome.await;
     runtime.stop_pod_sandbox(&id).await?;

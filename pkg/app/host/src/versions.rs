@@ -1,4 +1,7 @@
-//! The oldest kernel and nft that a node works with.
+//! The oldest kernel and nft that a node works with, and the oldest containerd with all features.
+
+use component_base::programs::is_installed;
+use kubelet::containerd::ContainerdVersion;
 
 const KERNEL_MIN: &str = "5.13";
 const NFT_MIN: &str = "1.0.1";
@@ -17,6 +20,12 @@ pub fn old_nft() -> Option<String> {
     let problem =
         || format!("nft {version} is too old: install nft {NFT_MIN} or later, or use the full archive, which has one");
     is_before(version, NFT_MIN).then(problem)
+}
+
+/// The version of the installed containerd, if pods cannot have both user namespaces and image volumes with it.
+pub fn old_containerd() -> Option<String> {
+    let version @ ContainerdVersion(major, minor) = ContainerdVersion::installed();
+    (is_installed("containerd") && version < ContainerdVersion(2, 1)).then(|| format!("{major}.{minor}"))
 }
 
 fn is_before(version: &str, other: &str) -> bool {

@@ -204,6 +204,22 @@ impl Service {
     }
 }
 
-fn last_error(log: &str) -> Option<&str> {
-    log.lines().rev().find_map(|line| line.strip_prefix("error: "))
+/// With the indented lines that follow it, which name a missing flag.
+fn last_error(log: &str) -> Option<String> {
+    let lines = Vec::from_iter(log.lines());
+    let at = lines.iter().rposition(|line| line.starts_with("error: "))?;
+    let details = lines[at + 1..].iter().take_while(|line| line.starts_with("  ")).map(|line| line.trim());
+    Some(Vec::from_iter(lines[at].strip_prefix("error: ").into_iter().chain(details)).join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_error_has_its_details() {
+        let log = "error: old\nerror: these were not provided:\n  --server <URL>\n\nUsage: coracle agent\n";
+        assert_eq!(last_error(log).as_deref(), Some("these were not provided: --server <URL>"));
+        assert_eq!(last_error("INFO ready\n"), None);
+    }
 }

@@ -27,6 +27,17 @@ pub fn is_bundle(directory: &Path) -> bool {
     directory.join(VERSIONS).is_file()
 }
 
+/// Whether `installed` has a later major version of containerd than the archive. The older one could not adopt its pods.
+pub(super) fn is_newer(installed: &Path, archive: &Archive) -> bool {
+    let major = |directory: &Path| major_of_containerd(&std::fs::read_to_string(directory.join(VERSIONS)).ok()?);
+    let versions = major(installed).zip(major(&archive.directory.join(DIRECTORY)));
+    installed.join("bin/containerd").exists() && versions.is_some_and(|(installed, offered)| installed > offered)
+}
+
+fn major_of_containerd(versions: &str) -> Option<u32> {
+    versions.lines().find_map(|line| line.strip_prefix("containerd ")?.split('.').next()?.parse().ok())
+}
+
 /// None from the small archive.
 pub(super) fn chosen(archive: &Archive, is_wanted: &dyn Fn(&str) -> bool) -> Vec<&'static str> {
     if !is_bundle(&archive.directory.join(DIRECTORY)) {
@@ -84,6 +95,13 @@ fn relocate(program: &mut [u8], place: &[u8]) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_version_of_containerd_is_read_from_its_own_line() {
+        let versions =
+            "These programs are from Debian.\n\n    containerd 9\ncontainerd 2.1.9+ds1-2 https://a/\nrunc 1.3.6";
+        assert_eq!([versions, "runc 1.3.6"].map(major_of_containerd), [Some(2), None]);
+    }
 
     #[test]
     fn each_placeholder_becomes_the_directory_and_nothing_moves() {

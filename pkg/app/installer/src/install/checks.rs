@@ -14,7 +14,7 @@ use super::definition::ServiceDefinition;
 use super::{Installation, bundle, say};
 use crate::killall::processes::Process;
 use crate::service::{Role, Service, ServiceManager};
-use crate::{is_from_debian_package, require_root};
+use crate::{is_from_debian_package, killall, require_root};
 
 /// The words of clap for a flag that it does not know.
 const UNKNOWN_FLAG: &str = "unexpected argument";
@@ -217,6 +217,18 @@ impl FutureService {
 
         let nft = host::versions::old_nft().filter(|_| !bundled.contains(&"nft"));
         host::versions::old_kernel().or(nft).map_or(Ok(()), |problem| refuse(installation, &problem))
+    }
+
+    /// containerd cannot adopt a pod whose shim has lost its file. The pod would run on unseen, beside a second copy.
+    pub fn check_running_pods(&self, installation: &Installation, bundled: &[&str]) -> anyhow::Result<()> {
+        let had_bundle = programs::bundle_beside(&installation.bin_dir).join("bin/containerd").exists();
+        if let Some(run_dir) = self.setting("run-dir").filter(|_| bundled.contains(&"containerd") && !had_bundle) {
+            ensure!(
+                killall::pods::shims(run_dir.as_ref())?.is_empty(),
+                "pods of another containerd still run, so nothing is changed: stop them with coracle-killall first"
+            );
+        }
+        Ok(())
     }
 
     /// With `/var/bin` for the programs, they would lie in the data directory.

@@ -136,8 +136,10 @@ impl Installation {
         let bundled = self.bundled_programs(&future);
         future.check_age_of_machine(self, &bundled)?;
         future.check_place_of_bundle(self, &bundled)?;
+        future.check_running_pods(self, &bundled)?;
         packages::install_missing(self, &future, &bundled)?;
 
+        self.mention_old_containerd(&future, &bundled);
         self.put_programs(&bundled)?;
         fs::create_dir_all(ETC_DIR).context(ETC_DIR)?;
         let pod_problem = runtime::try_pods(self, &future, &mut definition)?;
@@ -161,16 +163,45 @@ impl Installation {
         Ok(())
     }
 
-    /// The machine's own programs stay in use: a containerd cannot open the data of a newer one.
+    /// The machine's own programs stay in use unless they are too old. A node that has run keeps even an old containerd,
+    /// because its pods might not outlive the change.
     fn bundled_programs(&self, future: &FutureService) -> Vec<&'static str> {
-        let earlier = programs::bundle_beside(&self.bin_dir).join("bin");
+        let installed = programs::bundle_beside(&self.bin_dir);
+        if bundle::is_newer(&installed, &self.archive) {
+            say(&format!("keeping the programs in {}, whose containerd is newer", installed.display()));
+            return Vec::new();
+        }
+
+        let earlier = installed.join("bin");
+        let replaces_runtime = future.is_new && host::versions::old_containerd().is_some();
         let is_wanted = |name: &str| {
-            let is_lacking = !programs::is_installed(name) || name == "nft" && host::versions::old_nft().is_some();
+            let is_old = match name {
+                "nft" => host::versions::old_nft().is_some(),
+                "containerd" | "runc" | "crun" => replaces_runtime,
+                _ => false,
+            };
             // With crun, a new node offers the RuntimeClass of that name.
             let is_offered = name == "kubectl" || name == "crun" && future.is_new && future.needs("runc");
-            earlier.join(name).exists() || is_lacking && (is_offered || future.needs(name))
+            earlier.join(name).exists()
+                || (is_old || !programs::is_installed(name)) && (is_offered || future.needs(name))
         };
         bundle::chosen(&self.archive, &is_wanted)
+    }
+
+    /// Somebody who installs the full archive may expect its containerd.
+    fn mention_old_containerd(&self, future: &FutureService, bundled: &[&str]) {
+        let is_full = bundle::is_bundle(&self.archive.directory.join(bundle::DIRECTORY));
+        if let Some(version) = host::versions::old_containerd()
+            && is_full
+            && future.needs("containerd")
+            && !bundled.contains(&"containerd")
+            && !programs::bundle_beside(&self.bin_dir).join("bin/containerd").exists()
+        {
+            say(&format!(
+                "this node keeps the machine's containerd {version}. For user namespaces and image volumes, stop the pods \
+                 with coracle-killall, remove the packages containerd and runc, and run install.sh again"
+            ));
+        }
     }
 
     /// Replaces a file atomically, even while it runs.

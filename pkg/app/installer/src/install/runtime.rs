@@ -53,7 +53,5 @@ fn announce_change(problem: &anyhow::Error, needs_flag: bool) {
     if needs_flag {
         warn(&format!("the service gets the flag {RUNC_FLAG}, which overrides crun in your configuration"));
     }
-    warn(
-        "running pods keep crun; replace those with allowPrivilegeEscalation: false, as with `kubectl rollout restart`",
-    );
+    warn("running pods keep crun until you replace them, as with `kubectl rollout restart`");
 }

@@ -1,7 +1,7 @@
 //! `coracle-killall`: stops a node with its pods, containerd, mounts, interfaces and rules. The data stays.
 
 mod network;
-mod pods;
+pub(crate) mod pods;
 pub(crate) mod processes;
 mod sysctls;
 

@@ -17,12 +17,17 @@ use crate::{entries, remove_file};
 /// The runtime's CNI library keeps a file for each pod here.
 const CNI_RESULTS: &str = "/var/lib/cni/results";
 
+/// The shims of the node's private containerd. Each pod has one.
+pub fn shims(run_dir: &Path) -> anyhow::Result<Vec<i32>> {
+    let socket = run_dir.join("containerd/containerd.sock");
+    Process::matching(|process| {
+        process.name().starts_with("containerd-shim") && process.has_option("-address", &socket)
+    })
+}
+
 /// Pods first: without containers, shims end by themselves, but containers do not end without a shim.
 pub fn stop_all(directories: &NodeDirectories) -> anyhow::Result<()> {
-    let socket = directories.run.join("containerd/containerd.sock");
-    let is_shim =
-        |process: &Process| process.name().starts_with("containerd-shim") && process.has_option("-address", &socket);
-    stop(&with_descendants(Process::matching(is_shim)?)?, Signal::KILL, 5);
+    stop(&with_descendants(shims(&directories.run)?)?, Signal::KILL, 5);
 
     let pods = directories.pods()?;
     let groups = cgroups_below(host::cgroups::ROOT.as_ref());
