@@ -12,6 +12,7 @@ joining=$etc/config.yaml.d/40-join.yaml
 pending=$etc/cluster-pending
 token_file=$etc/cluster-token
 trial_files=/run/coracle-cluster-files
+step_lock=/run/coracle-cluster-step.lock
 staged=/usr/local/lib/coracle-cluster
 
 fail() { printf 'error: %s\n' "$*" >&2; exit 1; }
@@ -48,6 +49,9 @@ places() {
     for tool in flock timeout tar gzip base64 sha256sum; do
         command -v "$tool" >/dev/null || fail "the program $tool is missing"
     done
+    # The change of a run that was killed may still be installing the service.
+    [ ! -e "$step_lock" ] || flock "$step_lock" true
+    find_unit
     "$program" settings --help >/dev/null 2>&1 || return 0
     [ "$role" = agent ] || set -- "$1 $2"
     for key in $1; do
@@ -178,7 +182,7 @@ change() {
         said=$(INSTALL_CORACLE_KEEP_FLAGS=1 INSTALL_CORACLE_SKIP_START=1 INSTALL_CORACLE_BIN_DIR=${program%/*} \
             sh "$staged"/*/install.sh "$1" 2>&1) || fail "${said##*error: }"
         printf '%s\n' "$said" | sed -n 's/^==> \(warning: \)/\1/p'
-    ) 9>/run/coracle-cluster-step.lock
+    ) 9>"$step_lock"
     systemctl restart "$unit.service" 2>/dev/null ||
         fail "$unit did not start: $(journalctl --unit="$unit.service" --lines=20 --output=cat 2>/dev/null | sed -n 's/^error: //p' | tail -n 1)"
 }
