@@ -18,6 +18,8 @@ use crate::{Error, events, v1};
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Creating a sandbox includes running the network plugins.
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(240);
+/// containerd unpacks an image whose layers were discarded while it creates a container, which can take as long as a pull.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The largest message: a list of everything on a full node.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
@@ -153,7 +155,7 @@ impl RuntimeService for RemoteRuntime {
             config: Some(config),
             sandbox_config: Some(sandbox_config),
         };
-        Ok(call("create_container", SANDBOX_TIMEOUT, self.runtime().create_container(request)).await?.container_id)
+        Ok(call("create_container", CREATE_TIMEOUT, self.runtime().create_container(request)).await?.container_id)
     }
 
     async fn start_container(&self, id: &str) -> Result<()> {

@@ -33,21 +33,42 @@ const SYNC_DELAY: Duration = Duration::from_secs(2);
 const CNI_RESULTS: &str = "/var/lib/cni/results";
 
 /// The layers whose files are known to be on the disk.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct SyncedLayers {
+    /// The last boot whose check for damage has ended.
     boot: String,
     /// The time of each layer's creation, by its name.
     layers: BTreeMap<String, i64>,
+    /// The layers that a power cut may have damaged, and that could not be discarded. A sync does not mend them.
+    #[serde(default)]
+    doubted: BTreeMap<String, i64>,
 }
 
 impl SyncedLayers {
     fn of<'a>(boot: &str, snapshots: impl IntoIterator<Item = &'a Snapshot>) -> Self {
         let layers = snapshots.into_iter().filter(|it| it.is_committed).map(|it| (it.name.clone(), it.created));
-        Self { boot: boot.to_owned(), layers: layers.collect() }
+        Self { boot: boot.to_owned(), layers: layers.collect(), doubted: BTreeMap::new() }
     }
 
+    /// The record at the end of a boot's check, which has left these snapshots.
+    fn after_check(&self, boot: &str, snapshots: &[Snapshot]) -> Self {
+        let (doubted, synced): (Vec<_>, Vec<_>) = snapshots.iter().partition(|it| self.lacks(it));
+        Self { doubted: Self::of(boot, doubted).layers, ..Self::of(boot, synced) }
+    }
+
+    /// The record after a sync of these snapshots.
+    fn after_sync(&self, snapshots: &[Snapshot]) -> Self {
+        let (doubted, synced): (Vec<_>, Vec<_>) =
+            snapshots.iter().partition(|it| self.doubted.get(&it.name) == Some(&it.created));
+        Self { doubted: Self::of(&self.boot, doubted).layers, ..Self::of(&self.boot, synced) }
+    }
+
+    /// `None` if no record was ever written. One that cannot be read vouches for no layer.
     fn read(file: &Path) -> Option<Self> {
-        json::from_slice(&fs::read(file).ok()?).ok()
+        match fs::read(file) {
+            Ok(bytes) => Some(json::from_slice(&bytes).unwrap_or_default()),
+            Err(error) => (error.kind() != io::ErrorKind::NotFound).then(Self::default),
+        }
     }
 
     async fn write(self, file: PathBuf) -> io::Result<()> {
@@ -95,17 +116,19 @@ impl ImageManager {
         end_leases_of_earlier_boots(containerd).await?;
         let lost = store.forget_lost_blobs().await?;
         if lost > 0 {
-            tracing::info!(lost, "a power cut has lost blobs of images; they are downloaded again");
+            tracing::info!(lost, "a power cut has lost blobs of images; the next pull or import writes them again");
         }
-        // Pods that run already were started in this boot, by a version that keeps no record.
-        if !has_running_pods(runtime).await? {
-            let record = match record {
-                Some(record) => record,
-                None => self.inherited_layers(&store).await?,
-            };
+        // Pods that run already were started in this boot, by a version that keeps no record or after a check that failed.
+        let is_in_use = has_running_pods(runtime).await?;
+        let record = match record {
+            Some(record) => record,
+            None if is_in_use => SyncedLayers::of(boot, &store.snapshots().await?),
+            None => self.inherited_layers(&store).await?,
+        };
+        if !is_in_use {
             self.discard_unsynced(&store, &record).await?;
         }
-        Ok(SyncedLayers::of(boot, &store.snapshots().await?).write(file).await?)
+        Ok(record.after_check(boot, &store.snapshots().await?).write(file).await?)
     }
 
     /// The layers of a version without a record count as synced, and `coracle image rm` replaces a broken one. That command
@@ -144,6 +167,7 @@ impl ImageManager {
     }
 
     /// Syncs and records the layers, now and whenever containerd has unpacked one. It ends with containerd's events.
+    /// After a check that failed, it records nothing, because it cannot tell the new layers from the damaged ones.
     pub(super) async fn sync_new_layers(&self, containerd: &Containerd, boot: &str) -> Result<(), cri::Error> {
         let Some(store) = LayerStore::of(containerd, &*self.service).await? else {
             return std::future::pending().await;
@@ -152,8 +176,10 @@ impl ImageManager {
         let mut events = containerd.layer_events().await?.ready_chunks(EVENTS_AT_ONCE);
         loop {
             sleep(SYNC_DELAY).await;
-            let present = SyncedLayers::of(boot, &store.snapshots().await?);
-            if SyncedLayers::read(&file).as_ref() != Some(&present)
+            let snapshots = store.snapshots().await?;
+            if let Some(record) = SyncedLayers::read(&file).filter(|record| record.boot == boot)
+                && let present = record.after_sync(&snapshots)
+                && present != record
                 && let Err(error) = store.sync_layers().and_then(|()| present.write(file.clone())).await
             {
                 warn_once!((), error, "cannot sync new layers of images; they are unpacked again after a reboot");
@@ -215,6 +241,30 @@ mod tests {
         assert!(!record.lacks(&layer) && !record.lacks(&container));
         assert!(record.lacks(&Snapshot { created: 2, ..layer.clone() }));
         assert!(record.lacks(&Snapshot { name: "new".to_owned(), ..layer }));
+    }
+
+    #[test]
+    fn a_layer_that_outlived_the_check_stays_in_doubt_until_it_is_unpacked_again() {
+        let old = Snapshot { name: "old".to_owned(), parent: String::new(), is_committed: true, created: 1 };
+        let damaged = Snapshot { name: "damaged".to_owned(), ..old.clone() };
+        let new = Snapshot { name: "new".to_owned(), ..old.clone() };
+        let checked = SyncedLayers::of("first", [&old]).after_check("second", &[old.clone(), damaged.clone()]);
+
+        let synced = checked.after_sync(&[old.clone(), damaged.clone(), new.clone()]);
+        assert_eq!([&old, &damaged, &new].map(|it| synced.lacks(it)), [false, true, false]);
+
+        let mended = Snapshot { created: 2, ..damaged };
+        assert_eq!(synced.after_sync(std::slice::from_ref(&mended)), SyncedLayers::of("second", [&mended]));
+    }
+
+    #[test]
+    fn a_damaged_record_vouches_for_no_layer() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join(RECORD);
+        assert_eq!(SyncedLayers::read(&file), None);
+
+        fs::write(&file, "{\"bo").unwrap();
+        assert_eq!(SyncedLayers::read(&file), Some(SyncedLayers::default()));
     }
 
     #[test]
