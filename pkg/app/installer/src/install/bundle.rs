@@ -27,15 +27,53 @@ pub fn is_bundle(directory: &Path) -> bool {
     directory.join(VERSIONS).is_file()
 }
 
+pub(super) fn has_containerd(installed: &Path) -> bool {
+    installed.join("bin/containerd").exists()
+}
+
 /// Whether `installed` has a later major version of containerd than the archive. The older one could not adopt its pods.
 pub(super) fn is_newer(installed: &Path, archive: &Archive) -> bool {
     let major = |directory: &Path| major_of_containerd(&std::fs::read_to_string(directory.join(VERSIONS)).ok()?);
     let versions = major(installed).zip(major(&archive.directory.join(DIRECTORY)));
-    installed.join("bin/containerd").exists() && versions.is_some_and(|(installed, offered)| installed > offered)
+    has_containerd(installed) && versions.is_some_and(|(installed, offered)| installed > offered)
 }
 
 fn major_of_containerd(versions: &str) -> Option<u32> {
     versions.lines().find_map(|line| line.strip_prefix("containerd ")?.split('.').next()?.parse().ok())
+}
+
+/// The state of a program on the machine, before an installation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Found {
+    Missing,
+    /// An earlier installation took it from a full archive.
+    Bundled,
+    /// The machine has its own, and that is recent enough.
+    Usable,
+    /// The machine's own is too old. For runc and crun, the age of containerd counts.
+    Old,
+}
+
+/// What the node that is being installed asks of a program.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Demand {
+    pub is_needed: bool,
+    pub is_new_node: bool,
+    pub uses_runc: bool,
+}
+
+/// Whether a program is taken from the archive. The machine's own stay in use unless they are too old. A node that has run
+/// keeps even an old runtime, because its pods might not outlive the change.
+pub(super) fn is_wanted(name: &str, found: Found, demand: Demand) -> bool {
+    // With crun, a new node offers the RuntimeClass of that name.
+    let is_offered = name == "kubectl" || name == "crun" && demand.is_new_node && demand.uses_runc;
+    let has_use = is_offered || demand.is_needed;
+    match found {
+        Found::Bundled => true,
+        Found::Usable => false,
+        Found::Missing => has_use,
+        Found::Old => has_use && (name == "nft" || demand.is_new_node),
+    }
 }
 
 /// None from the small archive.
@@ -101,6 +139,25 @@ mod tests {
         let versions =
             "These programs are from Debian.\n\n    containerd 9\ncontainerd 2.1.9+ds1-2 https://a/\nrunc 1.3.6";
         assert_eq!([versions, "runc 1.3.6"].map(major_of_containerd), [Some(2), None]);
+    }
+
+    #[test]
+    fn only_a_new_node_leaves_the_old_runtime_of_its_machine() {
+        let new = Demand { is_needed: true, is_new_node: true, uses_runc: true };
+        let used = Demand { is_new_node: false, ..new };
+
+        assert_eq!([new, used].map(|demand| is_wanted("containerd", Found::Old, demand)), [true, false]);
+        assert_eq!([new, used].map(|demand| is_wanted("nft", Found::Old, demand)), [true, true]);
+        assert!(is_wanted("containerd", Found::Missing, used) && !is_wanted("containerd", Found::Usable, new));
+    }
+
+    #[test]
+    fn a_program_that_is_not_needed_comes_only_as_an_offer_or_an_upgrade() {
+        let new = Demand { is_needed: false, is_new_node: true, uses_runc: true };
+        let used = Demand { is_new_node: false, ..new };
+
+        assert_eq!(["kubectl", "crun", "nft"].map(|name| is_wanted(name, Found::Missing, new)), [true, true, false]);
+        assert!(!is_wanted("crun", Found::Missing, used) && is_wanted("crun", Found::Bundled, used));
     }
 
     #[test]

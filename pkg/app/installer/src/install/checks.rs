@@ -221,7 +221,7 @@ impl FutureService {
 
     /// containerd cannot adopt a pod whose shim has lost its file. The pod would run on unseen, beside a second copy.
     pub fn check_running_pods(&self, installation: &Installation, bundled: &[&str]) -> anyhow::Result<()> {
-        let had_bundle = programs::bundle_beside(&installation.bin_dir).join("bin/containerd").exists();
+        let had_bundle = super::bundle::has_containerd(&programs::bundle_beside(&installation.bin_dir));
         if let Some(run_dir) = self.setting("run-dir").filter(|_| bundled.contains(&"containerd") && !had_bundle) {
             ensure!(
                 killall::pods::shims(run_dir.as_ref())?.is_empty(),

@@ -76,13 +76,14 @@ impl ServiceDefinition {
 
     /// Earlier settings stay, unless the same one is given. An empty variable removes its setting.
     pub fn changed(mut self, manager: ServiceManager, given: &GivenSettings, keeps_flags: bool) -> Self {
-        self.given = given.names();
+        let names = given.names();
         if !keeps_flags {
             self.flags.clear();
         }
-        for name in given.names().iter().map(String::as_str).chain(FOR_ONE_START) {
+        for name in names.iter().map(String::as_str).chain(FOR_ONE_START) {
             self = self.without(name);
         }
+        self.given = names;
         self.has_earlier_flags = !self.flags.is_empty();
         self.flags.extend(given.flags.iter().map(|flag| quoted(manager, flag)));
 

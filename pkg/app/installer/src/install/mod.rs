@@ -17,6 +17,7 @@ use anyhow::{Context as _, bail};
 use component_base::{durable, programs};
 
 use self::archive::{Archive, Version};
+use self::bundle::{Demand, Found};
 use self::checks::FutureService;
 use self::definition::{GivenSettings, ServiceDefinition};
 use crate::service::{Role, Service, ServiceManager};
@@ -24,6 +25,19 @@ use crate::{ETC_DIR, PROGRAMS, remove_file, tell};
 
 /// The second one is for a read-only `/usr`.
 const BIN_DIRS: [&str; 2] = ["/usr/local/bin", "/opt/bin"];
+
+/// `bundle` is the directory with the programs of an earlier full archive.
+fn find_program(bundle: &Path, name: &str) -> Found {
+    if bundle.join("bin").join(name).exists() {
+        return Found::Bundled;
+    }
+    match name {
+        _ if !programs::is_installed(name) => Found::Missing,
+        "nft" if host::versions::old_nft().is_some() => Found::Old,
+        "containerd" | "runc" | "crun" if host::versions::old_containerd().is_some() => Found::Old,
+        _ => Found::Usable,
+    }
+}
 
 fn say(text: &str) {
     tell(&format!("==> {text}"));
@@ -163,8 +177,7 @@ impl Installation {
         Ok(())
     }
 
-    /// The machine's own programs stay in use unless they are too old. A node that has run keeps even an old containerd,
-    /// because its pods might not outlive the change.
+    /// The programs that this installation takes from the archive.
     fn bundled_programs(&self, future: &FutureService) -> Vec<&'static str> {
         let installed = programs::bundle_beside(&self.bin_dir);
         if bundle::is_newer(&installed, &self.archive) {
@@ -172,20 +185,11 @@ impl Installation {
             return Vec::new();
         }
 
-        let earlier = installed.join("bin");
-        let replaces_runtime = future.is_new && host::versions::old_containerd().is_some();
-        let is_wanted = |name: &str| {
-            let is_old = match name {
-                "nft" => host::versions::old_nft().is_some(),
-                "containerd" | "runc" | "crun" => replaces_runtime,
-                _ => false,
-            };
-            // With crun, a new node offers the RuntimeClass of that name.
-            let is_offered = name == "kubectl" || name == "crun" && future.is_new && future.needs("runc");
-            earlier.join(name).exists()
-                || (is_old || !programs::is_installed(name)) && (is_offered || future.needs(name))
-        };
-        bundle::chosen(&self.archive, &is_wanted)
+        bundle::chosen(&self.archive, &|name| {
+            let demand =
+                Demand { is_needed: future.needs(name), is_new_node: future.is_new, uses_runc: future.needs("runc") };
+            bundle::is_wanted(name, find_program(&installed, name), demand)
+        })
     }
 
     /// Somebody who installs the full archive may expect its containerd.
@@ -195,7 +199,7 @@ impl Installation {
             && is_full
             && future.needs("containerd")
             && !bundled.contains(&"containerd")
-            && !programs::bundle_beside(&self.bin_dir).join("bin/containerd").exists()
+            && !bundle::has_containerd(&programs::bundle_beside(&self.bin_dir))
         {
             say(&format!(
                 "this node keeps the machine's containerd {version}. For user namespaces and image volumes, stop the pods \
