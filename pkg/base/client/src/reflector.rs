@@ -13,10 +13,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use apimachinery::json;
+use apimachinery::watch::StoreStart;
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
-use http::{Request, header};
+use http::{HeaderMap, Request, Response, header};
 use http_body_util::BodyExt as _;
 use kube::Client;
 use kube::client::Body;
@@ -69,6 +70,8 @@ enum ListWatchError {
     Silent,
     #[error("the watch ended at once")]
     Short,
+    #[error("the server has started with older data than this process has seen")]
+    WentBack,
 }
 
 impl ListWatchError {
@@ -82,7 +85,7 @@ impl ListWatchError {
                     || reason == "Gone"
                     || message.contains("Too large resource version")
             }
-            Self::Parse { .. } | Self::TooLarge => true,
+            Self::Parse { .. } | Self::TooLarge | Self::WentBack => true,
             _ => false,
         }
     }
@@ -125,6 +128,7 @@ pub(crate) fn follow(
                 ListWatchError::Status { code: 410, .. } => {
                     tracing::debug!(path = source.path, "revision expired; listing again")
                 }
+                ListWatchError::WentBack => tracing::debug!(path = source.path, "{failure}; listing again"),
                 // The definition of the kind was deleted. The owner of this reflector will learn about it, too.
                 ListWatchError::Status { code: 404, .. } => {
                     tracing::debug!(path = source.path, "not served, retrying");
@@ -140,6 +144,20 @@ pub(crate) fn follow(
     })
 }
 
+/// The newest revision that a reflector has got, and when a server last vouched for it.
+struct SeenRevision {
+    revision: String,
+    at: Instant,
+}
+
+impl SeenRevision {
+    /// Whether a watch with this head may continue another timeline than the revision's. Other servers do not say.
+    fn is_in_doubt(&self, head: &HeaderMap) -> bool {
+        let start = head.get(StoreStart::HEADER).and_then(|value| StoreStart::parse(value.to_str().ok()?));
+        start.zip(self.revision.parse().ok()).is_some_and(|(start, revision)| start.lacked(revision, self.at.elapsed()))
+    }
+}
+
 /// Lists once and watches from there, until a new list is needed.
 async fn reflect(
     client: &Client,
@@ -147,20 +165,20 @@ async fn reflect(
     sink: &mut dyn UntypedSink,
     backoff: &mut Backoff,
 ) -> ListWatchError {
-    let mut revision = match list(client, source, sink).await {
-        Ok(revision) => revision,
+    let mut seen = match list(client, source, sink).await {
+        Ok(revision) => SeenRevision { revision, at: Instant::now() },
         Err(failure) => return failure,
     };
     sink.finish();
     loop {
-        let before = revision.clone();
+        let before = seen.revision.clone();
         let started = Instant::now();
-        let ended = watch(client, source, &mut revision, sink).await;
-        if revision != before || started.elapsed() > SHORT_WATCH {
+        let ended = watch(client, source, &mut seen, sink).await;
+        if seen.revision != before || started.elapsed() > SHORT_WATCH {
             backoff.reset();
         }
         let failure = match ended {
-            Ok(()) if revision != before || started.elapsed() > SHORT_WATCH => continue,
+            Ok(()) if seen.revision != before || started.elapsed() > SHORT_WATCH => continue,
             Ok(()) => ListWatchError::Short,
             Err(failure) if failure.needs_list() => return failure,
             Err(failure) => failure,
@@ -210,7 +228,7 @@ async fn list_paged(
         if !next.is_empty() {
             query.push(("continue", next.as_str()));
         }
-        let body = send(client, source.list_accept(), &source.uri(&query)).await?;
+        let body = send(client, source.list_accept(), &source.uri(&query)).await?.into_body();
         let bytes = body.collect().await.map_err(|e| ListWatchError::Body(e.to_string()))?.to_bytes();
         let page: ListPage<'_> = parse("a list", text(&bytes)?)?;
         for object in page.items.unwrap_or_default() {
@@ -233,14 +251,14 @@ fn parse<'a, T: Deserialize<'a>>(what: &'static str, text: &'a str) -> Result<T,
     serde_json::from_str(text).map_err(|source| ListWatchError::Parse { what, source })
 }
 
-/// Sends a GET request and returns the body of a successful response.
-async fn send(client: &Client, accept: &str, uri: &str) -> Result<Body, ListWatchError> {
+/// Sends a GET request and returns a successful response.
+async fn send(client: &Client, accept: &str, uri: &str) -> Result<Response<Body>, ListWatchError> {
     let request = Request::get(uri).header(header::ACCEPT, accept).body(Body::empty());
     let request = request.map_err(kube::Error::HttpError)?;
     let response = client.send(request).await?;
     let code = response.status().as_u16();
     if response.status().is_success() {
-        return Ok(response.into_body());
+        return Ok(response);
     }
     let bytes = response.into_body().collect().await.map_err(|e| ListWatchError::Body(e.to_string()))?.to_bytes();
     Err(status_failure(code, &bytes))
@@ -262,18 +280,18 @@ struct StatusBody {
     message: String,
 }
 
-/// Watches from `revision`, which follows the events. Returns `Ok` when the server ends the watch normally.
+/// Watches from `seen`, which follows the events. Returns `Ok` when the server ends the watch normally.
 async fn watch(
     client: &Client,
     source: &ListWatchSource,
-    revision: &mut String,
+    seen: &mut SeenRevision,
     sink: &mut dyn UntypedSink,
 ) -> Result<(), ListWatchError> {
     metrics::watch(&source.path);
     // Random, so that the watches of a process do not all end at once.
     let seconds = rand::rng().random_range(300..600_u64);
     let seconds_text = seconds.to_string();
-    let from = revision.clone();
+    let from = seen.revision.clone();
     let query = [
         ("watch", "true"),
         ("allowWatchBookmarks", "true"),
@@ -283,12 +301,17 @@ async fn watch(
     let deadline = Instant::now() + Duration::from_secs(seconds) + WATCH_GRACE;
     let uri = source.uri(&query);
     let open = send(client, &source.accept, &uri);
-    let mut body = timeout_at(deadline, open).await.map_err(|_| ListWatchError::Silent)??;
+    let response = timeout_at(deadline, open).await.map_err(|_| ListWatchError::Silent)??;
+    if seen.is_in_doubt(response.headers()) {
+        return Err(ListWatchError::WentBack);
+    }
+    let mut body = response.into_body();
     let mut over = pin!(sleep_until(deadline));
     let mut lines = LineSplitter::default();
     loop {
+        seen.at = Instant::now();
         while let Some(line) = lines.next()? {
-            apply(&line, revision, sink)?;
+            apply(&line, &mut seen.revision, sink)?;
             // A server in this process is polled in the same task and may always have more to send.
             tokio::task::coop::consume_budget().await;
         }

@@ -1,7 +1,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use apimachinery::watch::StoreStart;
 use bytes::Bytes;
 use mvcc::{Operation, Precondition, Revision, Store, Transaction, WatchFilter};
 use raft::{Node, OpenError, PeerConfig, Timing};
@@ -107,6 +108,8 @@ pub struct Storage {
 
 struct SharedStorage {
     node: Node,
+    /// The revision and the time at which the store was opened.
+    opened: (u64, Instant),
     object_bytes_max: usize,
     encryption: Encryption,
     /// Shared by the writes of protected objects, from their encryption until their outcome.
@@ -142,6 +145,7 @@ impl Storage {
         let node = Node::open(node).await?;
         Ok(Self {
             inner: Arc::new(SharedStorage {
+                opened: (node.store().revision().get(), Instant::now()),
                 node,
                 object_bytes_max: config.object_bytes_max,
                 encryption: config.encryption,
@@ -311,6 +315,12 @@ impl Storage {
         watcher
             .map(|watcher| Watch::new(watcher, self.encryption().clone()))
             .map_err(|error| StorageError::out_of_range(error, from))
+    }
+
+    /// The revision with which this server opened the store, and how long ago.
+    pub fn start(&self) -> StoreStart {
+        let (revision, at) = self.inner.opened;
+        StoreStart { revision, age: at.elapsed() }
     }
 
     /// The newest revision.

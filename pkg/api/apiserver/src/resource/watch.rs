@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context as Poller, Poll, Waker};
 use std::time::Duration;
 
-use apimachinery::watch::EventType;
+use apimachinery::watch::{EventType, StoreStart};
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
 use futures::Stream;
@@ -73,6 +73,10 @@ pub async fn serve(context: &RequestContext<'_>, found: VersionedResource<'_>) -
     };
     let mut response = respond::stream(stream_type(media), ResponseBody::stream(frames));
     response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    // Digits and a space are always valid.
+    if let Ok(start) = HeaderValue::try_from(registry.store_start().to_string()) {
+        response.headers_mut().insert(StoreStart::HEADER, start);
+    }
     Ok(response)
 }
 
