@@ -1,5 +1,6 @@
 //! A member among others: it waits for them at startup, and ends when they have removed it.
 
+use std::path::Path;
 use std::time::Duration;
 
 use storage::Storage;
@@ -43,9 +44,10 @@ pub async fn wait_until_removed(storage: &Storage) -> StartError {
 
 /// Why this server is no member any more. It explains other errors.
 pub fn removal(storage: &Storage) -> Option<StartError> {
-    match (storage.is_removed(), storage.is_replaced()) {
-        (_, true) => Some(StartError::Replaced),
-        (true, false) => Some(StartError::Removed),
-        (false, false) => None,
-    }
+    storage.verdict().map(StartError::Outdated).or_else(|| storage.is_removed().then_some(StartError::Removed))
+}
+
+/// Why the server in a data directory must not start, if an earlier run has found its data outdated.
+pub fn recorded_verdict(data_dir: &Path) -> Result<Option<StartError>, StartError> {
+    Ok(raft::offline::verdict(&data_dir.join("server/db"))?.map(StartError::Outdated))
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use raft::Verdict;
 use storage::StorageError;
 
 const REJOIN: &str =
@@ -18,8 +19,8 @@ pub enum StartError {
     Behind { address: String, cause: StorageError },
     #[error("this server was removed from its cluster; {REJOIN}")]
     Removed,
-    #[error("the cluster was reset or restored without this server, so its data is outdated; {REJOIN}")]
-    Replaced,
+    #[error("{}; {}", .0, way_out(.0))]
+    Outdated(Verdict),
     #[error(
         "the cluster's certificate authorities were replaced while this server was away, so it needs the new token from \
          server/token of another server; {REJOIN}"
@@ -48,6 +49,17 @@ pub enum StartError {
     Task(#[from] tokio::task::JoinError),
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+/// The command to run on this machine comes first, because the status repeats that one.
+fn way_out(verdict: &Verdict) -> String {
+    match verdict {
+        Verdict::Replaced => REJOIN.to_owned(),
+        Verdict::WentBack { newer_server } => format!(
+            "run `coracle machine rejoin` here, once {newer_server} is ready. If it has no quorum, it first takes over with \
+             `coracle server --cluster-reset`. To keep this server's data instead, and lose those writes, run that reset here"
+        ),
+    }
 }
 
 impl StartError {

@@ -29,6 +29,8 @@ use crate::peer::{PeerLink, PeerLinks, Peers, forward, wire};
 use crate::quota::StoreQuota;
 use crate::rounds::{CoalescedRequests, NextAnswer};
 use crate::silence::FollowerTimer;
+use crate::timeline::Timeline;
+use crate::timeline::plan::VoterSet;
 use crate::timing::Timeouts;
 use crate::types::{LogId, PeerNode, TypeConfig, Vote};
 
@@ -75,6 +77,7 @@ pub(crate) struct MemberCore {
     pub(crate) quota: StoreQuota,
     pub(crate) integrity_state: Arc<IntegrityState>,
     pub(crate) timeouts: Arc<Timeouts>,
+    pub(crate) timeline: Arc<Timeline>,
     pub(crate) silence: FollowerTimer,
     pub(crate) packet_loss: Mutex<PacketLoss>,
     pub(crate) elections: AtomicU64,
@@ -106,7 +109,7 @@ impl MemberCore {
         machine: StateMachine,
         log: LogStore,
         identity: Arc<MemberIdentity>,
-        Peers { links, integrity_state, timeouts }: Peers,
+        Peers { links, integrity_state, timeouts, timeline }: Peers,
     ) -> Arc<Self> {
         Arc::new(Self {
             store: machine.store().clone(),
@@ -137,6 +140,7 @@ impl MemberCore {
             silence: FollowerTimer::new(timeouts.clone()),
             packet_loss: Mutex::default(),
             timeouts,
+            timeline,
             elections: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
             version: config.version.clone(),
@@ -163,7 +167,7 @@ impl MemberCore {
         // A member that has just moved there has called itself.
         if *self.address.borrow() != original {
             self.copies.note_original(original);
-            self.identity.note_copied();
+            self.identity.end_membership();
         }
     }
 
@@ -186,6 +190,13 @@ impl MemberCore {
         let lists = [&metrics.membership_config, &metrics.committed_membership_config];
         let with_own = lists.into_iter().filter(|list| list.membership().get_node(&self.identity.id()).is_some());
         with_own.filter_map(|list| *list.log_id()).max()
+    }
+
+    /// The voters of the newest membership, committed or not.
+    pub(crate) fn voter_set(&self) -> VoterSet {
+        let metrics = self.raft.server_metrics();
+        let newest = &metrics.borrow_watched().membership_config;
+        VoterSet { ids: newest.voter_ids().collect(), index: newest.log_id().map_or(0, |id| id.index()) }
     }
 
     /// Whether the members have agreed that this one votes.

@@ -26,6 +26,11 @@ const FORMAT: u32 = 2;
 /// The first format whose marker ends with a checksum.
 const FORMAT_WITH_CHECKSUM: u32 = 2;
 
+/// What to do about the damaged files of a server.
+pub const DAMAGE_REMEDY: &str = "If the cluster has other servers, run `coracle machine rejoin --server \
+    https://OTHER_SERVER:6443` here. Otherwise `coracle recover --to latest` takes the newest backup, and if only the end of the \
+    log is lost, `coracle server --cluster-reset` keeps the rest";
+
 /// Why a data directory cannot be used. Every message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -55,9 +60,7 @@ pub enum OpenError {
         found: u32,
     },
     /// Files are damaged.
-    #[error(
-        "{path} is damaged: {detail}. Nothing was changed. Restore the data directory from a backup, or move it away to start with an empty cluster"
-    )]
+    #[error("{path} is damaged: {detail}. Nothing was changed. {DAMAGE_REMEDY}")]
     Corrupt {
         /// The file or directory.
         path: PathBuf,

@@ -167,7 +167,9 @@ impl ElectionTimers {
             tracing::warn!(reason, waited_ms = waited.as_millis(), "asking the other servers for an election");
         }
         core.silence.give_up();
-        self.ask_for_pre_votes().await;
+        if !core.timeline.knows_newer_voter() {
+            self.ask_for_pre_votes().await;
+        }
     }
 
     async fn ask_for_pre_votes(&mut self) {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::directory::{self, FormatMarker};
 use crate::types::LogId;
+use crate::verdict::{Verdict, record_verdict};
 
 /// The member's and the cluster's numbers. The member chooses its own at its first start; the first member chooses the
 /// cluster's, and every joiner adopts it.
@@ -19,29 +20,21 @@ pub(crate) struct MemberIdentity {
     earlier: Mutex<Vec<u64>>,
     /// Where the cluster's number is stored.
     directory: Option<PathBuf>,
-    standing: watch::Sender<MembershipStatus>,
+    is_removed: watch::Sender<bool>,
+    verdict: Mutex<Option<Verdict>>,
     /// Log position of the newest membership that includes this member.
     listed: Mutex<Option<LogId>>,
 }
 
-/// This member's standing, according to the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MembershipStatus {
-    Member,
-    Removed,
-    /// Its cluster no longer exists: another one was started from its state.
-    Replaced,
-}
-
 impl MemberIdentity {
     pub(crate) fn new(id: u64, cluster: Option<u64>, directory: Option<PathBuf>) -> Self {
-        let standing = watch::Sender::new(MembershipStatus::Member);
         Self {
             id,
             cluster: Mutex::new(cluster),
             earlier: Mutex::default(),
             directory,
-            standing,
+            is_removed: watch::Sender::new(false),
+            verdict: Mutex::default(),
             listed: Mutex::default(),
         }
     }
@@ -118,47 +111,48 @@ impl MemberIdentity {
 
     /// Records that this member was removed, because the others said so or because it has seen the change committed.
     pub(crate) fn note_removed(&self) {
-        if self.note(MembershipStatus::Removed) {
+        if self.end_membership() {
             tracing::error!("this server was removed from the group; `coracle machine rejoin` lets it join again");
         }
     }
 
-    /// Records that the cluster was reset or restored without this member, as another server has said.
-    pub(crate) fn note_replaced(&self) {
-        if self.note(MembershipStatus::Replaced) {
-            tracing::error!("the cluster was reset or restored without this server, whose data is older");
+    /// Records that this member's data is outdated, and ends its membership.
+    pub(crate) fn note_outdated(&self, verdict: Verdict) {
+        self.record(verdict);
+        self.end_membership();
+    }
+
+    /// Keeps the first verdict, also on the disk.
+    pub(crate) fn record(&self, verdict: Verdict) {
+        let mut known = self.verdict.lock();
+        if known.is_some() {
+            return;
         }
+        tracing::error!("{verdict}");
+        if let Some(Err(error)) = self.directory.as_ref().map(|path| record_verdict(path, &verdict)) {
+            tracing::error!(%error, "cannot record that this server's data is outdated; the next start compares it again");
+        }
+        *known = Some(verdict);
     }
 
-    /// Records that another machine is this member.
-    pub(crate) fn note_copied(&self) {
-        self.note(MembershipStatus::Removed);
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        self.verdict.lock().clone()
     }
 
-    /// Returns true if this is news.
-    fn note(&self, standing: MembershipStatus) -> bool {
-        self.standing.send_if_modified(|known| {
-            let new = *known == MembershipStatus::Member;
-            if new {
-                *known = standing;
-            }
-            new
-        })
+    /// Ends this member's part in its group. Returns true if this is news.
+    pub(crate) fn end_membership(&self) -> bool {
+        self.is_removed.send_if_modified(|is_removed| !std::mem::replace(is_removed, true))
     }
 
-    /// Whether this member was removed, for either reason.
+    /// Whether this member's part in its group has ended, for any reason.
     pub(crate) fn is_removed(&self) -> bool {
-        *self.standing.borrow() != MembershipStatus::Member
-    }
-
-    pub(crate) fn is_replaced(&self) -> bool {
-        *self.standing.borrow() == MembershipStatus::Replaced
+        *self.is_removed.borrow()
     }
 
     /// Returns when this member has been removed.
     pub(crate) async fn removed(&self) {
         // Cannot fail: the sender is a field of this struct.
-        let _ = self.standing.subscribe().wait_for(|standing| *standing != MembershipStatus::Member).await;
+        let _ = self.is_removed.subscribe().wait_for(|is_removed| *is_removed).await;
     }
 }
 

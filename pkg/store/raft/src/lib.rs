@@ -16,6 +16,7 @@
 //! The crate knows nothing about the meaning of keys and values.
 //!
 //! Members compare their states by digests that are updated with every change, and a member that differs steps down.
+//! Members that have returned from older images of their disks stand back before they overwrite newer data: see `timeline`.
 //! The state has a size limit, beyond which only writes that shrink it are accepted.
 //!
 //! Start reading at [`Node::open`]; then `log` (what is durable and when), `machine` and `checkpoint`; for groups
@@ -76,9 +77,12 @@ mod role_changes;
 mod rounds;
 mod serving;
 mod silence;
+mod stand_back;
 mod start;
+mod timeline;
 mod timing;
 mod types;
+mod verdict;
 mod verify;
 
 #[cfg(test)]
@@ -86,7 +90,7 @@ mod tests;
 
 pub use crate::core::Answerer;
 pub use config::{Config, Statistics};
-pub use directory::{DataDirectory, OpenError};
+pub use directory::{DAMAGE_REMEDY, DataDirectory, OpenError};
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use erase::EraseError;
 pub use errors::ProposeError;
@@ -97,5 +101,7 @@ pub use messages::AskError;
 pub use node::Node;
 pub use packet_loss::PacketLoss;
 pub use peer::{Member, PEER_SERVER_NAME, PeerConfig};
+pub use timeline::OutdatedServer;
 pub use timing::Timing;
+pub use verdict::Verdict;
 pub use verify::{FileProblem, VerifiedFile, verify};

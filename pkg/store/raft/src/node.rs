@@ -30,10 +30,13 @@ use crate::membership_reconciler::{self, LearnerTimeouts, take_care};
 use crate::packet_loss::PacketLoss;
 use crate::peer::{Member, PeerDialer, PeerLinks, Peers, TcpDialer};
 use crate::serving::{PeerListener, PeerService};
+use crate::stand_back::keep_judging;
 use crate::start::{become_ready, form, load, not_ready, start_raft};
+use crate::timeline::{OutdatedServer, Timeline};
 use crate::timing::Timeouts;
 use crate::types::PeerNode;
 use crate::types::TypeConfig;
+use crate::verdict::Verdict;
 
 /// A running member. Dropping it does not stop it; [`shutdown`](Self::shutdown) does.
 pub struct Node {
@@ -107,11 +110,15 @@ impl Node {
         };
         let loaded = started.elapsed();
         let timeouts = Arc::new(Timeouts::new(config.timing));
-        let links =
-            config.peers.as_ref().map(|peers| PeerLinks::new(&peers.client, dial, identity.clone(), timeouts.clone()));
-        let peers = Peers { links, integrity_state: Arc::default(), timeouts };
+        let name = config.peers.as_ref().map(|peers| peers.name.clone()).unwrap_or_default();
+        let timeline = Arc::new(Timeline::new(log.clone(), name));
+        let links = (config.peers.as_ref()).map(|peers| {
+            PeerLinks::new(&peers.client, dial, identity.clone(), timeouts.clone(), Some(timeline.clone()))
+        });
+        let peers = Peers { links, integrity_state: Arc::default(), timeouts, timeline };
         let raft = start_raft(&config, identity.id(), peers.clone(), log.clone(), machine.clone()).await?;
         let core = MemberCore::new(&config, raft, machine, log, identity, peers);
+        core.timeline.set_voters(core.voter_set());
         let server = config.peers.as_ref().map(|peers| PeerListener::start(peers, PeerService::new(core.clone())));
         let node = Self { core, server, tasks: Mutex::default(), directory: Mutex::new(directory) };
         node.follow_membership();
@@ -170,7 +177,10 @@ impl Node {
         Box::pin(async move {
             let ready = async {
                 loop {
+                    // A follower applies entries before they are on its disk. After a power cut, its log must still list it.
+                    let is_listed_on_disk = self.core.listed().map(|place| place.index()) <= self.core.log.flushed();
                     if (self.core.is_full_voter() || self.core.is_non_voting())
+                        && is_listed_on_disk
                         && self.core.read_barrier().await.is_ok()
                     {
                         return Ok(());
@@ -219,14 +229,19 @@ impl Node {
         Box::pin(self.core.change(MembershipChange::Remove { id }))
     }
 
-    /// Whether the others said that this member was removed or [replaced](Self::is_replaced).
+    /// Whether the others said that this member was removed, or it has a [verdict](Self::verdict).
     pub fn is_removed(&self) -> bool {
         self.core.identity.is_removed()
     }
 
-    /// Whether a server said that the cluster was reset or restored without this member.
-    pub fn is_replaced(&self) -> bool {
-        self.core.identity.is_replaced()
+    /// Why this member's data is outdated, if it has found that out since its start.
+    pub fn verdict(&self) -> Option<Verdict> {
+        self.core.identity.verdict()
+    }
+
+    /// The other members that have said that they went back to older data.
+    pub fn outdated_servers(&self) -> Vec<OutdatedServer> {
+        self.core.outdated_servers()
     }
 
     /// Returns when [`is_removed`](Self::is_removed) becomes true.
@@ -237,6 +252,11 @@ impl Node {
     /// The leader, as far as this member knows.
     pub fn leader(&self) -> Option<u64> {
         self.core.leader()
+    }
+
+    /// Whether this member is in contact with a leader now. [`Self::leader`] still names one that is gone.
+    pub fn hears_leader(&self) -> bool {
+        self.core.silence.hears_leader() || self.core.time_left().is_some_and(|left| !left.is_zero())
     }
 
     /// Follows whether this member leads. A leader that no quorum answers any more stops being one after an
@@ -455,6 +475,7 @@ impl Node {
         let adapt = move |core: &MemberCore| {
             let nodes = core.nodes();
             core.identity.note_listed(core.listed());
+            core.timeline.set_voters(core.voter_set());
             let alone = nodes.len() == 1 && nodes.contains_key(&core.identity.id());
             core.alone.store(alone, Ordering::Release);
             if let Some(links) = &core.links {
@@ -481,7 +502,8 @@ impl Node {
         let checkpoints = spawn(keep_checkpointing(self.core.clone()));
         let history = spawn(keep_history_small(self.core.clone()));
         let search = spawn(keep_searching(self.core.clone()));
-        self.tasks.lock().extend([care, watch, timers, checkpoints, history, search]);
+        let judge = spawn(keep_judging(self.core.clone()));
+        self.tasks.lock().extend([care, watch, timers, checkpoints, history, search, judge]);
     }
 }
 

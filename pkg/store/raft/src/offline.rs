@@ -16,16 +16,18 @@ use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorage;
 
-use crate::checkpoint::{CheckpointError, CheckpointMeta, LoadedCheckpoint};
+use crate::checkpoint::{self, CheckpointError, CheckpointMeta, LoadedCheckpoint};
 use crate::config::Config;
 use crate::directory::{DataDirectory, FormatMarker, OpenError, read_marker, unlikely_twice, write_marker};
 use crate::disk::{Disk, RealDisk};
 use crate::identity::MemberIdentity;
-use crate::log::{LogConfig, LogStore};
+use crate::log::{LogConfig, LogStore, accept_lost_end};
+use crate::overlay::OverlayDisk;
 use crate::peer::{PeerLinks, TcpDialer};
 use crate::start::load;
 use crate::timing::{Timeouts, Timing};
 use crate::types::{LogId, Membership, PeerNode, StoredMembership, Vote};
+pub use crate::verdict::{record_verdict, verdict};
 
 /// The entry after which a new group's log begins, as if that entry had added its member.
 const FIRST_TERM: u64 = 1;
@@ -60,7 +62,7 @@ pub fn report_copy<'a>(
     own: &'a str,
 ) -> BoxFuture<'a, io::Result<()>> {
     let identity = Arc::new(MemberIdentity::new(owner.member, owner.cluster, None));
-    let links = PeerLinks::new(tls, Arc::new(TcpDialer), identity, Arc::new(Timeouts::new(Timing::default())));
+    let links = PeerLinks::new(tls, Arc::new(TcpDialer), identity, Arc::new(Timeouts::new(Timing::default())), None);
     Box::pin(async move { links.report_copy(original, own).await })
 }
 
@@ -90,8 +92,36 @@ pub struct OfflineStore {
 
 /// Reads the store of a stopped member in the same way as a start would.
 pub fn read(path: &Path) -> Result<OfflineStore, OpenError> {
+    read_on(DataDirectory::open(path)?, Arc::new(RealDisk::new(path.to_owned())))
+}
+
+/// Like [`read`], but changes neither the log nor the checkpoint, and accepts a log that has lost its end. Acknowledged
+/// writes may be missing then, so only a new cluster may begin with the result.
+pub fn salvage(path: &Path) -> Result<OfflineStore, OpenError> {
     let directory = DataDirectory::open(path)?;
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(path.to_owned()));
+    let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(path.to_owned()));
+    accept_lost_end(&*disk).and_then(|()| skip_to_checkpoint(&disk)).map_err(|error| OpenError::io(path, error))?;
+    read_on(directory, disk)
+}
+
+/// Moves a log that ends before the checkpoint on to it. Other damage is left for the reader to name.
+fn skip_to_checkpoint(disk: &Arc<dyn Disk>) -> io::Result<()> {
+    if !LoadedCheckpoint::exists(&**disk)? {
+        return Ok(());
+    }
+    let applied = checkpoint::inspect(&**disk, drop).ok().and_then(|meta| meta.applied);
+    let (Some(applied), Ok(mut log)) = (applied, LogStore::open(disk.clone(), LogConfig::default())) else {
+        return Ok(());
+    };
+    if log.last_log_id() < Some(applied) {
+        block_on(log.purge(applied))?;
+    }
+    log.close();
+    Ok(())
+}
+
+fn read_on(directory: DataDirectory, disk: Arc<dyn Disk>) -> Result<OfflineStore, OpenError> {
+    let path = &directory.path().to_owned();
     let store = Store::new(mvcc::HistoryLimits::default());
     let (log, machine) = load(&Config::new(path), &disk, store.clone())?;
     let end = log.last_log_id().map_or(0, |id| id.index() + 1);

@@ -68,6 +68,7 @@ pub(crate) fn load(
             last.map_or(0, |log_id| log_id.index()),
         )));
     }
+    log.note_committed(applied);
     Ok((log, machine))
 }
 
@@ -112,7 +113,7 @@ pub(crate) async fn start_raft(
         heartbeat_interval: limit,
         election_timeout_min: limit + 1,
         election_timeout_max: limit + 2,
-        // A follower that returns with an earlier copy of its disk gets the missing entries again.
+        // A follower that returns with an earlier copy of its disk gets the missing entries again. `timeline` guards the rest.
         allow_log_reversion: Some(true),
         // Checkpoints depend on the size of the log, not on openraft's count of entries.
         snapshot_policy: SnapshotPolicy::Never,

@@ -163,7 +163,12 @@ fn together(path: &Path, disk: &Arc<dyn Disk>) -> Option<VerifiedFile> {
                 ..VerifiedFile::default()
             };
             let detail = match error {
-                OpenError::Corrupt { detail, .. } => detail,
+                OpenError::Corrupt { path: damaged, detail } => {
+                    if let Some(name) = damaged.file_name().filter(|_| damaged != path) {
+                        all.file = name.to_string_lossy().into_owned();
+                    }
+                    detail
+                }
                 other => other.to_string(),
             };
             all.problem(None, detail);

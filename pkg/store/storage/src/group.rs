@@ -107,9 +107,19 @@ impl Storage {
         self.node().is_removed()
     }
 
-    /// Whether a server said that the cluster was reset or restored without this one.
-    pub fn is_replaced(&self) -> bool {
-        self.node().is_replaced()
+    /// Why this server's data is outdated, if it has found that out since its start.
+    pub fn verdict(&self) -> Option<raft::Verdict> {
+        self.node().verdict()
+    }
+
+    /// Whether this server is in contact with a leader now.
+    pub fn hears_leader(&self) -> bool {
+        self.node().hears_leader()
+    }
+
+    /// The other servers that have said that they went back to older data.
+    pub fn outdated_servers(&self) -> Vec<raft::OutdatedServer> {
+        self.node().outdated_servers()
     }
 
     /// Returns when [`is_removed`](Self::is_removed) becomes true.

@@ -1,9 +1,14 @@
 //! The content of segment files: frames of records. Each frame is written and synced as a unit.
 //!
-//! A frame is `magic, crc, payload length, 0, segment, number` (the crc covers everything after itself) and its
-//! payload, padded to eight bytes. Numbers continue across segments. Frame n+1 is written only when frame n is on disk,
+//! A frame is `magic, crc, payload length, hint, segment, number` (the crc covers everything after itself) and its
+//! payload, padded to eight bytes.
+//! Numbers continue across segments. Frame n+1 is written only when frame n is on disk,
 //! so a bad frame n with a good one after it is damage; without one it is an interrupted write. The segment's number
 //! invalidates frames that a recycled file still holds from its previous use.
+//!
+//! The hint of a segment's first frame is the length of the file. That of a frame with entries counts back to the newest
+//! committed one, with 1 for its last entry, so that a member knows after a power cut which entries it must keep. Version
+//! 0.5.0 ignores hints, and writes 0, which means "unknown".
 
 use bytes::{Buf, BufMut, Bytes};
 use openraft::EntryPayload;
@@ -35,13 +40,19 @@ pub(super) enum LogRecord {
 /// Builds a frame.
 pub(super) struct FrameBuilder {
     bytes: Vec<u8>,
+    hint: u32,
 }
 
 impl FrameBuilder {
     pub(super) fn new(mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         bytes.resize(HEADER, 0);
-        Self { bytes }
+        Self { bytes, hint: 0 }
+    }
+
+    /// The first frame of a segment whose file has this length on disk.
+    pub(super) fn first_in(file_bytes: u64) -> Self {
+        Self { hint: u32::try_from(file_bytes).unwrap_or(u32::MAX), ..Self::new(Vec::new()) }
     }
 
     pub(super) fn push(&mut self, record: &LogRecord) {
@@ -74,6 +85,11 @@ impl FrameBuilder {
         put_entry(&mut self.bytes, entry);
     }
 
+    /// Notes the committed index in a frame whose entries end at `last`.
+    pub(super) fn set_committed(&mut self, committed: u64, last: u64) {
+        self.hint = last.checked_sub(committed).and_then(|behind| u32::try_from(behind + 1).ok()).unwrap_or(0);
+    }
+
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -85,7 +101,7 @@ impl FrameBuilder {
         header.put_u32_le(MAGIC);
         header.put_u32_le(0);
         header.put_u32_le(payload);
-        header.put_u32_le(0);
+        header.put_u32_le(self.hint);
         header.put_u64_le(segment);
         header.put_u64_le(number);
         self.bytes[..HEADER].copy_from_slice(&header);
@@ -101,6 +117,7 @@ pub(super) struct LogFrame {
     pub(super) number: u64,
     /// Distance in bytes from its start to the start of the next frame.
     pub(super) size: usize,
+    pub(super) hint: u32,
     pub(super) payload: Bytes,
 }
 
@@ -112,7 +129,7 @@ pub(super) fn frame_at(content: &Bytes, offset: usize, segment: u64) -> Option<L
     }
     let crc = header.get_u32_le();
     let payload = header.get_u32_le() as usize;
-    let _ = header.get_u32_le();
+    let hint = header.get_u32_le();
     if header.get_u64_le() != segment {
         return None;
     }
@@ -122,12 +139,21 @@ pub(super) fn frame_at(content: &Bytes, offset: usize, segment: u64) -> Option<L
         return None;
     }
     let size = (HEADER + payload).next_multiple_of(ALIGNMENT);
-    Some(LogFrame { number, size, payload: content.slice(offset + HEADER..end) })
+    Some(LogFrame { number, size, hint, payload: content.slice(offset + HEADER..end) })
 }
 
 /// The payload length according to a frame header.
 pub(super) fn claimed_length(header: &[u8; HEADER]) -> usize {
     HEADER + (&header[8..12]).get_u32_le() as usize
+}
+
+/// The committed index according to a frame's hint and records.
+pub(super) fn committed_index(hint: u32, records: &[LogRecord]) -> Option<u64> {
+    let last = records.iter().rev().find_map(|record| match record {
+        LogRecord::Entry(entry) => Some(entry.index()),
+        _ => None,
+    });
+    last?.checked_sub(hint.checked_sub(1)?.into())
 }
 
 /// Finds a valid frame of this segment that starts anywhere after `offset`.

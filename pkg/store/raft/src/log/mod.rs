@@ -4,6 +4,7 @@
 //! openraft back; whatever was queued meanwhile becomes the next frame. Entries are visible to readers as soon as they
 //! are queued.
 
+mod end;
 mod flip;
 mod frame;
 mod inspect;
@@ -32,6 +33,7 @@ use tokio::sync::oneshot;
 use crate::disk::{Disk, DiskFile};
 use crate::types::{Entry, IoFlushed, LogId, TypeConfig, Vote};
 
+pub(crate) use end::accept_lost_end;
 pub(crate) use frame::{get_entry, put_entry};
 pub(crate) use inspect::{SegmentContents, inspect, segment_id};
 use job::WriterJob;
@@ -87,6 +89,8 @@ struct InMemoryLog {
     vote: Option<Vote>,
     purged: Option<LogId>,
     last: Option<LogId>,
+    /// The newest entry that is known to be committed.
+    committed: Option<LogId>,
     /// The newest entries, without a gap up to `last`.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
@@ -199,7 +203,10 @@ impl LogStore {
         let shared =
             Arc::new(SharedLog { state: Mutex::new(recovered.state), counters: LogCounters::default(), config });
         let writer = LogWriter::start(shared.clone(), disk, position).map_err(LogDamage::Io)?;
-        Ok(Self { shared, writer: Arc::new(writer) })
+        let log = Self { shared, writer: Arc::new(writer) };
+        let committed = recovered.committed.map(|index| log.entry(index)).transpose()?.flatten();
+        log.note_committed(committed.map(|entry| entry.log_id()));
+        Ok(log)
     }
 
     pub(crate) fn counters(&self) -> &LogCounters {
@@ -237,6 +244,20 @@ impl LogStore {
     /// The term of the newest vote. Unlike openraft's metrics, it changes before any other member can learn of that vote.
     pub(crate) fn term(&self) -> u64 {
         self.shared.state.lock().vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
+    pub(crate) fn committed(&self) -> Option<LogId> {
+        self.shared.state.lock().committed
+    }
+
+    pub(crate) fn note_committed(&self, committed: Option<LogId>) {
+        let mut state = self.shared.state.lock();
+        state.committed = state.committed.max(committed);
+    }
+
+    /// `None` if the entry is purged, or beyond the end.
+    pub(crate) fn entry(&self, index: u64) -> io::Result<Option<Entry>> {
+        Ok(self.read(index, index.saturating_add(1), 0)?.into_iter().find(|entry| entry.index() == index))
     }
 
     pub(crate) fn purged_log_id(&self) -> Option<LogId> {
@@ -402,6 +423,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (done, saved) = oneshot::channel();
         self.writer.queue(WriterJob::Vote(*vote, done));
         saved.await.unwrap_or_else(|_| Err(closed()))
+    }
+
+    /// The next frame takes it to the disk. A start does not apply up to it, so `read_committed` keeps its default.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        self.note_committed(committed);
+        Ok(())
     }
 
     async fn append<I>(&mut self, entries: I, callback: IoFlushed) -> Result<(), io::Error>

@@ -2,7 +2,8 @@
 //!
 //! A frame is written only when the previous one is on disk. So whatever is unreadable at the very end was never
 //! acknowledged and is dropped, while a bad frame with good ones after it is damage, and nothing is touched. A last
-//! frame with a single wrong bit is damage too: interrupted writes do not look like that.
+//! frame with a single wrong bit is damage too: interrupted writes do not look like that. So is a file that is
+//! short or missing: see [`end`].
 //!
 //! A valid frame at the end may exist only in the page cache, if the process that wrote it died before its sync or
 //! after a failed one. So it is written and synced again before anything builds on it.
@@ -15,8 +16,8 @@ use bytes::Bytes;
 use openraft::entry::RaftEntry;
 
 use super::flip::flipped_bit;
-use super::frame::{LogRecord, any_frame_after, frame_at, records};
-use super::{FrameIndex, InMemoryLog, LogConfig, LogSegment, segment};
+use super::frame::{LogRecord, any_frame_after, committed_index, frame_at, records};
+use super::{FrameIndex, InMemoryLog, LogConfig, LogSegment, end, segment};
 use crate::disk::{Disk, DiskFile, write_again};
 
 /// Why the log cannot be used.
@@ -33,6 +34,8 @@ pub(crate) enum LogDamage {
 pub(super) struct RecoveredLog {
     pub(super) state: InMemoryLog,
     pub(super) position: WritePosition,
+    /// The newest index that a frame states as committed.
+    pub(super) committed: Option<u64>,
 }
 
 /// Where the next frame goes.
@@ -49,7 +52,7 @@ pub(super) struct WritePosition {
 pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<RecoveredLog, LogDamage> {
     let mut ids: Vec<u64> = disk.list()?.iter().filter_map(|name| segment::id_of(name)).collect();
     ids.sort();
-    let mut recovery = LogRecovery { state: InMemoryLog::default(), number: None, last: 0..0 };
+    let mut recovery = LogRecovery { state: InMemoryLog::default(), number: None, last: 0..0, committed: None };
     for (at, id) in ids.iter().enumerate() {
         let file = disk.open(&segment::name(*id), false)?;
         recovery.read(*id, file, at + 1 == ids.len())?;
@@ -58,18 +61,23 @@ pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<RecoveredLo
     let number = recovery.number.unwrap_or(0);
     let last = recovery.last;
     let mut state = recovery.state;
+    let newest = state.segments.last().map(|segment| segment.id);
+    if let Some(marked) = end::marked_segment(disk)?.filter(|marked| Some(*marked) > newest) {
+        let detail = "the newest log files are missing or blank, and with them acknowledged writes".to_owned();
+        return Err(LogDamage::Corrupt { file: segment::name(marked), detail });
+    }
     if let Some(segment) = state.segments.last() {
         write_again(&*segment.file, last.clone())?;
+        end::mark_segment(disk, segment.id);
     }
     // The newest file may have been created but never written to; it is abandoned and its name not reused.
-    let newest = state.segments.last().map(|segment| segment.id);
     for id in ids.iter().filter(|id| Some(**id) > newest) {
         disk.remove(&segment::name(*id))?;
     }
     state.flushed = state.last;
     state.evict(config.cache_bytes);
     let offset = newest.map(|_| last.end);
-    Ok(RecoveredLog { state, position: WritePosition { offset, number, next_segment } })
+    Ok(RecoveredLog { state, position: WritePosition { offset, number, next_segment }, committed: recovery.committed })
 }
 
 /// Damage found in a segment.
@@ -91,6 +99,7 @@ pub(crate) struct ValidExtent {
     pub(crate) number: Option<u64>,
     /// The segment ends with an interrupted write.
     pub(crate) torn: bool,
+    committed: Option<u64>,
 }
 
 /// Reads the frames of the segment `id`. The first must have the number `expected`, if that is known. `newest` means
@@ -111,12 +120,20 @@ pub(super) fn walk(
         let Some(read) = records(frame.payload) else {
             return found(walked.end, format!("frame {} has content that this version does not know", frame.number));
         };
+        walked.committed = walked.committed.max(committed_index(frame.hint, &read));
         visit(read, walked.end);
         walked.number = Some(frame.number + 1);
         walked.last = walked.end;
         walked.end += frame.size;
     }
     let offset = walked.end;
+    let (length, allocated) = (content.len(), end::allocated_bytes(content, id));
+    if (length as u64) < allocated {
+        let detail = format!(
+            "it was cut short to {length} bytes from at least {allocated}, so acknowledged writes may be missing"
+        );
+        return found(length, detail);
+    }
     if let Some(later) = any_frame_after(content, offset, id) {
         let number = later.number;
         return found(
@@ -143,21 +160,22 @@ struct LogRecovery {
     number: Option<u64>,
     /// The range of the last frame in the last segment.
     last: Range<u64>,
+    committed: Option<u64>,
 }
 
 impl LogRecovery {
     fn read(&mut self, id: u64, file: Arc<dyn DiskFile>, newest: bool) -> Result<(), LogDamage> {
         let corrupt = |detail: String| LogDamage::Corrupt { file: segment::name(id), detail };
-        let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
-        file.read_at(0, &mut content)?;
-        let content = Bytes::from(content);
+        let content = segment::read(&*file)?;
         let mut segment = LogSegment { id, file, frames: Vec::new() };
         let expected = self.number;
         let walked = walk(&content, id, expected, newest, |records, offset| {
             self.apply(records, &mut segment, offset as u64);
         });
-        let ValidExtent { last, end: offset, number, .. } = walked.map_err(|found| corrupt(found.to_string()))?;
+        let ValidExtent { last, end: offset, number, committed, .. } =
+            walked.map_err(|found| corrupt(found.to_string()))?;
         self.number = number;
+        self.committed = self.committed.max(committed);
         if offset == 0 {
             return Ok(());
         }

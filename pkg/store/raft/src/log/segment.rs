@@ -3,7 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile};
+use bytes::Bytes;
+
+use crate::disk::{Disk, DiskFile, write_again};
 
 const SUFFIX: &str = ".log";
 /// The file that becomes the next segment.
@@ -18,11 +20,18 @@ pub(super) fn id_of(name: &str) -> Option<u64> {
     name.strip_suffix(SUFFIX).filter(|digits| digits.len() == 16)?.parse().ok()
 }
 
+pub(super) fn read(file: &dyn DiskFile) -> io::Result<Bytes> {
+    let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
+    file.read_at(0, &mut content)?;
+    Ok(content.into())
+}
+
 /// Creates the spare file with all its blocks on disk: writing into it later needs no space and little bookkeeping.
 pub(super) fn prepare_spare(disk: &dyn Disk, bytes: u64) -> io::Result<Arc<dyn DiskFile>> {
     let file = disk.open(SPARE, true)?;
     if file.len()? == bytes {
-        // Left by a previous run.
+        // A previous run has left it, and may have died before the length was on disk.
+        write_again(&*file, bytes - 1..bytes)?;
         return Ok(file);
     }
     if let Err(error) = fill(&*file, bytes) {

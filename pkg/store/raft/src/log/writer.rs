@@ -16,7 +16,7 @@ use super::job::{WriteCompletions, WriterJob, add};
 use super::recovery::WritePosition;
 use super::segment::{self, SPARE};
 use super::spare::{self, SpareSegments};
-use super::{FrameIndex, LogCounters, LogSegment, SharedLog, closed};
+use super::{FrameIndex, LogCounters, LogSegment, SharedLog, closed, end};
 use crate::disk::{Disk, DiskFile};
 use crate::types::Vote;
 
@@ -25,6 +25,8 @@ const FRAME_BYTES_MAX: usize = 4 << 20;
 /// Space reserved for the log's own records when the disk is full.
 const RESERVED_BYTES: u64 = 1 << 20;
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
+/// The first frame of a segment is no larger.
+const FIRST_FRAME_BYTES_MAX: u64 = 256;
 const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
@@ -245,6 +247,9 @@ impl WriterThread {
             self.buffer = Vec::new();
             return true;
         }
+        if let Some((committed, (_, last))) = self.shared.state.lock().committed.zip(completions.entries) {
+            frame.set_committed(committed.index(), last);
+        }
         *self.queue.writing.lock() = Some(Instant::now());
         let written = self.write_until_durable(frame);
         *self.queue.writing.lock() = None;
@@ -348,19 +353,27 @@ impl WriterThread {
         };
         self.begun = Some((id, file.clone()));
         self.disk.sync()?;
+        // No frame may extend the file, or a cut could not be told from an interrupted write.
+        let needed = FIRST_FRAME_BYTES_MAX + frame_bytes;
+        if needed >= file.len()? {
+            file.write_at(needed - 1, &[0])?;
+            file.sync_data()?;
+        }
+        let capacity = file.len()?;
         let start = {
             let state = self.shared.state.lock();
             // Entries that are queued but not written are not included.
             LogRecord::Start { vote: self.vote, purged: state.purged, last: state.flushed }
         };
-        let mut frame = FrameBuilder::new(Vec::new());
+        let mut frame = FrameBuilder::first_in(capacity);
         frame.push(&start);
         let bytes = frame.finish(id, self.position.number);
         file.write_at(0, &bytes)?;
         file.sync_data()?;
         LogCounters::add(&self.shared.counters.fsyncs, 1);
+        end::mark_segment(&*self.disk, id);
         self.begun = None;
-        self.capacity = file.len()?;
+        self.capacity = capacity;
         self.position.number += 1;
         self.position.offset = Some(bytes.len() as u64);
         self.shared.state.lock().segments.push(LogSegment { id, file, frames: Vec::new() });

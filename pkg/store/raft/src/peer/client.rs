@@ -18,9 +18,10 @@ use openraft::raft::{
 };
 use tokio::time::timeout;
 
-use super::links::{PeerLink, PeerLinks};
+use super::links::{Client, PeerLink, PeerLinks};
 use super::{snapshot, wire};
 use crate::integrity_state::IntegrityState;
+use crate::timeline::Timeline;
 use crate::timing::Timeouts;
 use crate::types::{PeerNode, Snapshot, TypeConfig, Vote};
 
@@ -30,6 +31,7 @@ pub(crate) struct Peers {
     pub(crate) links: Option<Arc<PeerLinks>>,
     pub(crate) integrity_state: Arc<IntegrityState>,
     pub(crate) timeouts: Arc<Timeouts>,
+    pub(crate) timeline: Arc<Timeline>,
 }
 
 /// One member. Its link is looked up for each request, because openraft keeps this value for long and the address may
@@ -39,6 +41,7 @@ pub(crate) struct Peer {
     links: Option<Arc<PeerLinks>>,
     integrity_state: Arc<IntegrityState>,
     timeouts: Arc<Timeouts>,
+    timeline: Arc<Timeline>,
     /// How many entries the member has confirmed through this value.
     confirmed: Arc<AtomicU64>,
 }
@@ -73,6 +76,15 @@ impl Peer {
         self.links.as_ref().and_then(|links| links.find(self.id)).ok_or_else(none)
     }
 
+    /// A client for the entries or the state of a leader with this vote. It fails if they would replace newer data.
+    async fn client_of_leader(&self, link: &Arc<PeerLink>, vote: Vote) -> io::Result<Client> {
+        let client = link.client().await?;
+        if self.timeline.would_overwrite(self.id, vote.leader_id.term) {
+            return Err(io::Error::other(format!("member {:016x} has entries that this leader has lost", self.id)));
+        }
+        Ok(client)
+    }
+
     /// Sends requests as they arrive. Replies come back in the same order while further requests are in flight.
     async fn stream(
         &self,
@@ -81,7 +93,7 @@ impl Peer {
         // openraft pauses after a failure when it is asked for the next request, so that has to come first.
         let Some(first) = requests.next().await else { return Ok(stream::empty().boxed()) };
         let link = self.link()?;
-        let mut client = link.client().await?;
+        let mut client = self.client_of_leader(&link, first.vote).await?;
         let mut begun = Some(Instant::now());
         let opening = async {
             let requests = stream::iter([first]).chain(requests).map(|request| wire::append_request(&request));
@@ -133,6 +145,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
             links: self.links.clone(),
             integrity_state: self.integrity_state.clone(),
             timeouts: self.timeouts.clone(),
+            timeline: self.timeline.clone(),
             confirmed: Arc::default(),
         }
     }
@@ -193,6 +206,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let why = io::Error::other("the state of this server is wrong and must not be copied");
             return Err(unreachable(&why).into());
         }
+        let link = self.link().map_err(|error| unreachable(&error))?;
+        self.client_of_leader(&link, vote).await.map_err(|error| unreachable(&error))?;
         tokio::select! {
             sent = snapshot::send(|| self.link(), vote, snapshot) => Ok(sent.map_err(|error| unreachable(&error))?),
             closed = cancel => Err(StreamingError::Closed(closed)),

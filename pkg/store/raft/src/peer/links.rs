@@ -26,6 +26,7 @@ use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Response, Status};
 
+use super::compare::{CompareCall, compare};
 use super::proto::peer_client::PeerClient;
 use super::questions::PeerQuestions;
 use super::watchdog::{PING_INTERVAL, ReadTimeoutStream};
@@ -36,8 +37,10 @@ use super::{
 use crate::batch::ProposalBatches;
 use crate::identity::MemberIdentity;
 use crate::rounds::CoalescedRequests;
+use crate::timeline::Timeline;
 use crate::timing::Timeouts;
 use crate::types::PeerNode;
+use crate::verdict::Verdict;
 
 /// The least time that a peer's kernel gets to accept a connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -96,6 +99,8 @@ pub(crate) struct PeerLinks {
     tls: TlsConnector,
     identity: Arc<MemberIdentity>,
     timeouts: Arc<Timeouts>,
+    /// `None` while the store is closed.
+    timeline: Option<Arc<Timeline>>,
     links: Mutex<HashMap<u64, Arc<PeerLink>>>,
 }
 
@@ -105,10 +110,18 @@ impl PeerLinks {
         dial: Arc<dyn PeerDialer>,
         identity: Arc<MemberIdentity>,
         timeouts: Arc<Timeouts>,
+        timeline: Option<Arc<Timeline>>,
     ) -> Arc<Self> {
         let mut tls = client.clone();
         tls.alpn_protocols = vec![b"h2".to_vec()];
-        Arc::new(Self { dial, tls: TlsConnector::from(Arc::new(tls)), identity, timeouts, links: Mutex::default() })
+        Arc::new(Self {
+            dial,
+            tls: TlsConnector::from(Arc::new(tls)),
+            identity,
+            timeouts,
+            timeline,
+            links: Mutex::default(),
+        })
     }
 
     /// The link to a member with this address in the membership. If that has changed, this is a new link.
@@ -199,7 +212,7 @@ impl PeerLinks {
                 && state.outcome().is_none()
             {
                 let link = link.clone();
-                spawn(async move { drop(link.reconnect(&mut state).await) });
+                spawn(async move { drop(link.prepare(&mut state).await) });
             }
         }
     }
@@ -246,6 +259,8 @@ struct LinkState {
     channel: Option<GrpcChannel>,
     /// The last attempt to connect, if it failed.
     failure: Option<ConnectFailure>,
+    /// This member's term when the timelines were last compared on this connection.
+    compared_in: Option<u64>,
 }
 
 impl LinkState {
@@ -274,16 +289,59 @@ impl PeerLink {
 
     async fn wait_for_client(self: &Arc<Self>) -> io::Result<Client> {
         let mut state = self.state.clone().lock_owned().await;
-        if let Some(outcome) = state.outcome() {
-            return outcome.map(|channel| client(channel.clone()));
+        if let Some(channel) = state.outcome().transpose()?
+            && state.compared_in == self.links.timeline.as_ref().map(|timeline| timeline.term())
+        {
+            return self.unless_diverged(client(channel.clone()));
         }
         // Connects in a task of its own: the caller may have less time than that takes, and the next caller benefits.
         let link = self.clone();
-        let connecting = spawn_returning(async move { link.reconnect(&mut state).await });
+        let connecting = spawn_returning(async move { link.prepare(&mut state).await });
         connecting.await.map_err(io::Error::other)?
     }
 
+    /// Connects if necessary, and compares the timelines.
+    async fn prepare(&self, state: &mut LinkState) -> io::Result<Client> {
+        let open = state.outcome().transpose()?.cloned();
+        let client = match open {
+            Some(channel) => client(channel),
+            None => self.reconnect(state).await?,
+        };
+        if let Some(timeline) = &self.links.timeline {
+            let term = timeline.term();
+            compare(timeline, self.id, |request| self.ask_to_compare(client.clone(), request)).await?;
+            state.compared_in = Some(term);
+        }
+        self.unless_diverged(client)
+    }
+
+    fn unless_diverged(&self, client: Client) -> io::Result<Client> {
+        if self.links.timeline.as_ref().is_some_and(|timeline| timeline.is_diverged_from(self.id)) {
+            return Err(failed(&format_args!("member {:016x} at {} is on another timeline", self.id, self.address)));
+        }
+        Ok(client)
+    }
+
+    /// Repeats the comparison in the background, unless one is on its way.
+    pub(crate) fn compare_again(self: Arc<Self>) {
+        if let Ok(mut state) = self.state.clone().try_lock_owned() {
+            spawn(async move { drop(self.prepare(&mut state).await) });
+        }
+    }
+
+    pub(crate) fn ask_to_compare(&self, mut client: Client, request: proto::CompareRequest) -> CompareCall<'_> {
+        Box::pin(async move {
+            let limit = self.links.timeouts.limits.election_timeout_max;
+            match timeout(limit, client.compare(self.request(request))).await? {
+                Ok(reply) => Ok(Some(reply.into_inner())),
+                Err(status) if status.code() == Code::Unimplemented => Ok(None),
+                Err(status) => Err(self.failed(&status)),
+            }
+        })
+    }
+
     async fn reconnect(&self, state: &mut LinkState) -> io::Result<Client> {
+        state.compared_in = None;
         let connected = self.connect().await;
         match (&connected, self.failing.swap(connected.is_err(), Ordering::Relaxed)) {
             (Err(error), false) => tracing::warn!(address = self.address, %error, "cannot connect to another server"),
@@ -398,7 +456,7 @@ impl PeerLink {
             self.links.identity.note_unlisted(place);
         }
         if status.metadata().contains_key(REPLACED) {
-            self.links.identity.note_replaced();
+            self.links.identity.note_outdated(Verdict::Replaced);
         }
         failed(&format_args!("member {:016x} at {}: {}", self.id, self.address, status.message()))
     }

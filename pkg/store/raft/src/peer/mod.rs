@@ -9,6 +9,7 @@
 //! Start reading at [`links`], then `client` (openraft's side). [`crate::serving`] answers the other members.
 
 mod client;
+mod compare;
 pub(crate) mod forward;
 mod links;
 mod questions;

@@ -11,6 +11,7 @@ use crate::ProposeError;
 use crate::batch::Answer;
 use crate::integrity_state::StateReport;
 use crate::log::{get_entry, put_entry};
+use crate::timeline::plan::{EntryMark, LogPosition, VoterSet};
 use crate::types::{LogId, TypeConfig, Vote};
 
 type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
@@ -43,6 +44,39 @@ pub(crate) fn place(id: &LogId) -> String {
 pub(crate) fn read_place(text: &str) -> Option<LogId> {
     let (term, index) = text.split_once('.')?;
     Some(LogId::new_term_index(u64::from_str_radix(term, 16).ok()?, u64::from_str_radix(index, 16).ok()?))
+}
+
+fn entry_mark(mark: EntryMark) -> proto::EntryMark {
+    proto::EntryMark { id: Some(log_id(&mark.id)), checksum: mark.checksum }
+}
+
+fn read_entry_mark(mark: proto::EntryMark) -> Option<EntryMark> {
+    Some(EntryMark { id: read_log_id(mark.id?), checksum: mark.checksum })
+}
+
+pub(crate) fn position(position: &LogPosition) -> proto::LogPosition {
+    proto::LogPosition {
+        name: position.name.clone(),
+        committed: position.committed.map(entry_mark),
+        last: position.last.map(entry_mark),
+        voters: position.voters.ids.iter().copied().collect(),
+        membership: position.voters.index,
+    }
+}
+
+pub(crate) fn read_position(position: Option<proto::LogPosition>) -> LogPosition {
+    let position = position.unwrap_or_default();
+    LogPosition {
+        name: position.name,
+        committed: position.committed.and_then(read_entry_mark),
+        last: position.last.and_then(read_entry_mark),
+        voters: VoterSet { ids: position.voters.into_iter().collect(), index: position.membership },
+    }
+}
+
+/// The first call of a comparison.
+pub(crate) fn compare_request(own: &LogPosition) -> proto::CompareRequest {
+    proto::CompareRequest { position: Some(position(own)), ..proto::CompareRequest::default() }
 }
 
 pub(crate) fn vote(vote: &Vote) -> proto::Vote {

@@ -60,7 +60,7 @@ impl PeerService {
             let why = "this server was reset or restored, and the other's data is older";
             return Err(marked(why.to_owned(), REPLACED, "true"));
         }
-        let listed = request.metadata().get(LISTED).and_then(|value| wire::read_place(value.to_str().ok()?));
+        let listed = listed(request);
         if to != identity.id() {
             // The intended member may be gone and this one may have its address. Perhaps nobody else is left to tell
             // the sender that it was removed.
@@ -190,6 +190,11 @@ fn number<T>(request: &Request<T>, key: &str) -> Result<u64, Status> {
     let text = request.metadata().get(key).and_then(|value| value.to_str().ok());
     text.and_then(|text| u64::from_str_radix(text, 16).ok())
         .ok_or_else(|| Status::invalid_argument(format!("request without {key}")))
+}
+
+/// The log position of the newest membership that includes the sender of a request.
+fn listed<T>(request: &Request<T>) -> Option<LogId> {
+    wire::read_place(request.metadata().get(LISTED)?.to_str().ok()?)
 }
 
 /// A refusal with metadata that the sender evaluates.
@@ -386,6 +391,14 @@ impl Peer for PeerService {
             self.core.copies.note_copy(copy);
         }
         Ok(Response::new(self.core.answer_search(from, request.into_inner().address)))
+    }
+
+    async fn compare(&self, request: Request<proto::CompareRequest>) -> Result<Response<proto::CompareReply>, Status> {
+        let from = self.admit(&request, PeerRequestKind::Following)?;
+        // A member that knows of newer entries asks for no vote, so no other call would tell it of its removal.
+        self.refuse_who_left(from, listed(&request))?;
+        let reply = self.core.answer_comparison(from, request.into_inner());
+        reply.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
     }
 
     async fn members(&self, request: Request<proto::MembersRequest>) -> Result<Response<proto::MembersReply>, Status> {

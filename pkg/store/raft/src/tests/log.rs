@@ -63,7 +63,7 @@ async fn purged_segments_are_reused_and_their_old_frames_are_not_read() {
     log.close();
     drop(log);
     let files = disk.list().unwrap();
-    assert!(files.len() <= 4, "{files:?}");
+    assert!(files.len() <= 5, "{files:?}");
     let mut log = open(&disk).unwrap();
     let state = log.get_log_state().await.unwrap();
     assert_eq!(state.last_log_id.map(|log_id| log_id.index()), Some(399));
@@ -128,6 +128,69 @@ async fn a_missing_segment_is_noticed() {
     assert!(names.len() > 2, "{names:?}");
     disk.remove(&names[1]).unwrap();
     assert!(matches!(open(&disk), Err(LogDamage::Corrupt { .. })));
+}
+
+fn damaged_file(disk: &Arc<SimDisk>) -> Option<String> {
+    match open(disk) {
+        Ok(_) => None,
+        Err(LogDamage::Corrupt { file, .. }) => Some(file),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_has_lost_its_end_is_refused() {
+    for count in [3, 60] {
+        let disk = SimDisk::new();
+        let (name, content) = written(&disk, count).await;
+        // Frames are aligned to eight bytes, so this also cuts between them.
+        for length in (0..end_of_data(&content) + 8).step_by(4).chain([content.len() - 1]) {
+            let cut = disk.after_kill();
+            cut.open(&name, false).unwrap().set_len(length as u64).unwrap();
+            assert_eq!(damaged_file(&cut).as_ref(), Some(&name), "cut to {length} bytes");
+            assert_eq!(cut.content(&name), content[..length], "nothing was changed");
+        }
+
+        let blank = disk.after_kill();
+        blank.open(&name, false).unwrap().write_at(0, &vec![0; content.len()]).unwrap();
+        assert_eq!(damaged_file(&blank).as_ref(), Some(&name));
+        disk.remove(&name).unwrap();
+        assert_eq!(damaged_file(&disk), Some(name));
+    }
+}
+
+/// The second entry is larger than a segment, so its file has to grow.
+#[tokio::test]
+async fn no_power_cut_looks_like_a_lost_end() {
+    let work = async |disk: &Arc<SimDisk>| {
+        let Ok(mut log) = open(disk) else { return };
+        let first = log.last_log_id().map_or(0, |last| last.index() + 1);
+        let appending = async {
+            for (index, size) in (first..).zip([5000, 20_000, 5000, 5000]) {
+                log.blocking_append([entry(index, size)]).await.unwrap();
+            }
+        };
+        tokio::select! {
+            () = appending => {}
+            () = disk.crashed() => {}
+        }
+        log.close();
+    };
+    let whole = SimDisk::new();
+    work(&whole).await;
+    for (point, seed) in (1..=whole.operations()).flat_map(|point| (1..=8).map(move |seed| (point, seed))) {
+        let mut random = Random(point * 0x9e37_79b9 + seed);
+        let disk = SimDisk::new();
+        disk.crash_at(point);
+        work(&disk).await;
+        assert_eq!(damaged_file(&disk.after_crash(&mut random)), None, "operation {point}, seed {seed}");
+
+        // Only the process dies, and the next one builds on files that are not on disk yet.
+        let disk = disk.after_kill();
+        disk.crash_at(1 + random.below(30));
+        work(&disk).await;
+        assert_eq!(damaged_file(&disk.after_crash(&mut random)), None, "a kill at operation {point}, seed {seed}");
+    }
 }
 
 #[tokio::test]

@@ -325,3 +325,16 @@ async fn a_non_voting_member_learns_of_its_removal_from_its_requests() {
     assert!(second.is_removed());
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joiner_is_ready_only_when_its_disk_lists_it() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.config.non_voting = true;
+    let joiner = cluster.start(2).await;
+    cluster.disks[&2].slow_down(Duration::from_millis(300));
+    cluster.nodes[&1].add_non_voting(2, &name(2), &cluster.addresses[&2]).await.unwrap();
+
+    joiner.ready(SOON).await.unwrap();
+    assert!(joiner.core().log.flushed() >= joiner.core().listed().map(|place| place.index()));
+    cluster.stop().await;
+}

@@ -21,6 +21,7 @@ mod members;
 mod moves;
 mod net;
 mod offline;
+mod older_disks;
 mod packet_loss;
 mod promises;
 mod reads;

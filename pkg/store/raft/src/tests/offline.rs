@@ -150,7 +150,8 @@ async fn one_of_several_is_revived_and_those_of_before_are_told() {
     change(&one, &create("/after", 10)).await.unwrap();
     // The other member restarts with its old data, and contacts the one it knows.
     let two = directories.open_at(2, &second, false).await;
-    eventually("it is told", || two.is_replaced()).await;
+    eventually("it is told", || two.is_removed()).await;
+    assert_eq!(offline::verdict(&directories.path(2)).unwrap(), Some(crate::Verdict::Replaced));
     assert!(two.is_removed() && !one.is_removed());
     assert!(change(&two, &create("/lost", 10)).await.is_err());
     assert!(one.store().get(b"/lost").is_none());

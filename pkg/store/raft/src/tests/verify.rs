@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::sim_disk::Random;
 use super::{change, create, small_config};
-use crate::{Config, FileProblem, Node, OpenError, VerifiedFile, verify};
+use crate::{Config, FileProblem, Node, OpenError, VerifiedFile, offline, verify};
 
 async fn filled(path: &Path) -> Node {
     let node = Node::open(Config { data_dir: path.to_owned(), ..small_config() }).await.unwrap();
@@ -105,4 +105,24 @@ async fn what_is_damaged_is_named_with_its_place() {
     let found = verify(&path).unwrap();
     let found = problems(&found);
     assert!(found[0].0 == "." && found[0].1.detail.contains("state.redb is missing"), "{found:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_end_of_the_log_is_named_and_the_rest_can_be_salvaged() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("db");
+    filled(&path).await.shutdown().await;
+    let (name, content) = contents(&path).into_iter().rfind(|(name, _)| name.ends_with(".log")).unwrap();
+    for length in [Some(200), Some(0), None] {
+        match length {
+            Some(length) => std::fs::write(path.join(&name), &content[..length]).unwrap(),
+            None => std::fs::remove_file(path.join(&name)).unwrap(),
+        }
+        let found = verify(&path).unwrap();
+        assert_eq!(Vec::from_iter(problems(&found).iter().map(|(file, _)| *file)), [&*name], "{length:?}");
+
+        // The checkpoint of the shutdown has everything.
+        assert_eq!(offline::salvage(&path).unwrap().state.len(), 40, "{length:?}");
+        assert!(matches!(offline::read(&path), Err(OpenError::Corrupt { .. })), "{length:?}");
+    }
 }

@@ -1,0 +1,135 @@
+//! Stops a member that has gone back in time, and tells the others. `timeline::plan` decides.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::{sleep, timeout};
+
+use crate::core::MemberCore;
+use crate::peer::{PeerLink, proto, wire};
+use crate::timeline::OutdatedServer;
+use crate::timeline::plan::{Proof, Role, proof};
+use crate::verdict::Verdict;
+
+/// While a difference lasts, the members compare again at this interval.
+const COMPARE_EVERY: Duration = Duration::from_secs(1);
+/// How long a member that stands back tries to tell the others.
+const NOTICE_LIMIT: Duration = Duration::from_secs(1);
+
+/// Judges each difference to another member. It returns when this member stands back, or has stopped.
+pub(crate) async fn keep_judging(core: Arc<MemberCore>) {
+    let Some(links) = core.links.clone() else { return };
+    let mut role_changes = core.role_changes.clone();
+    loop {
+        if let Some(newer_server) = core.find_newer_server().await {
+            return core.stand_back(newer_server).await;
+        }
+        let differences = core.timeline.differences();
+        tokio::select! {
+            () = core.timeline.news.notified() => {}
+            changed = role_changes.changed() => if changed.is_err() { return },
+            () = sleep(COMPARE_EVERY), if !differences.is_empty() => {
+                let differing = core.timeline.differences().into_iter().filter_map(|(member, ..)| links.find(member));
+                differing.for_each(|link| link.compare_again());
+            }
+        }
+    }
+}
+
+impl MemberCore {
+    fn role(&self) -> Role {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        Role {
+            voters: self.timeline.voters(),
+            is_only_voter: metrics.membership_config.voter_ids().eq([self.identity.id()]),
+            leads_in: (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term),
+        }
+    }
+
+    /// The name of a server whose entries prove that this member has gone back.
+    async fn find_newer_server(self: &Arc<Self>) -> Option<String> {
+        // The role is read before the log: a leader's log has all that it must have from its election on.
+        let role = self.role();
+        for (_, position, difference) in self.timeline.differences() {
+            let has_gone_back = match proof(&role, &position.voters, &difference) {
+                Proof::None => false,
+                Proof::IfQuorumFollows => self.leader_read_index().await.is_ok(),
+                Proof::Certain => true,
+            };
+            if has_gone_back {
+                return Some(position.name);
+            }
+        }
+        None
+    }
+
+    async fn stand_back(&self, newer_server: String) {
+        self.proposals.close();
+        self.identity.record(Verdict::WentBack { newer_server: newer_server.clone() });
+
+        let leads_in = self.role().leads_in;
+        let links = self.nodes().into_keys().filter_map(|id| self.links.as_ref()?.find(id));
+        let notices = links.map(async |link| self.send_notice(&link, &newer_server, leads_in).await);
+        // A follower that misses this has no quorum, and its timeline keeps it apart from the newer server.
+        let _ = timeout(NOTICE_LIMIT, join_all(notices)).await;
+        self.identity.end_membership();
+    }
+
+    /// Tells another member that this one stands back, and whether it has to do the same.
+    async fn send_notice(&self, link: &PeerLink, newer_server: &str, leads_in: Option<u64>) -> io::Result<()> {
+        let client = link.bulk_client().await?;
+        let mut request = wire::compare_request(&self.timeline.position()?);
+        let Some(reply) = link.ask_to_compare(client.clone(), request.clone()).await? else { return Ok(()) };
+
+        let own_entry = wire::read_position(reply.position).last.filter(|last| Some(last.term()) == leads_in);
+        request.has_followed = !reply.diverged && own_entry.map_or(Ok(false), |last| self.timeline.has_entry(last))?;
+        request.newer_server = Some(newer_server.to_owned());
+        link.ask_to_compare(client, request).await.map(drop)
+    }
+
+    /// Answers a comparison. Only a second call has the findings of both sides, so the first one changes nothing here.
+    pub(crate) fn answer_comparison(
+        &self,
+        from: u64,
+        request: proto::CompareRequest,
+    ) -> io::Result<proto::CompareReply> {
+        let theirs = wire::read_position(request.position);
+        let role = self.role();
+        let difference = self.timeline.difference_to(&theirs)?;
+        let wants_report = proof(&role, &theirs.voters, &difference) != Proof::None;
+
+        match (request.newer_server, request.diverged) {
+            (Some(newer_server), _) if request.has_followed => {
+                self.identity.note_outdated(Verdict::WentBack { newer_server })
+            }
+            (Some(newer_server), _) => {
+                self.note_outdated_server(from, OutdatedServer { name: theirs.name, newer_server })
+            }
+            (None, Some(diverged)) => self.timeline.note(from, theirs, diverged || difference.is_diverged),
+            (None, None) => {}
+        }
+        let position = Some(wire::position(&self.timeline.position()?));
+        Ok(proto::CompareReply { position, diverged: difference.is_diverged, wants_report })
+    }
+
+    fn note_outdated_server(&self, member: u64, server: OutdatedServer) {
+        tracing::error!(
+            server = server.name,
+            newer_server = server.newer_server,
+            "another server has gone back to older data, and stands back; see `coracle status`"
+        );
+        self.timeline.outdated.lock().insert(member, server);
+    }
+
+    /// The members that have said that they stand back, as long as they are members.
+    pub(crate) fn outdated_servers(&self) -> Vec<OutdatedServer> {
+        let members = self.nodes();
+        let outdated = self.timeline.outdated.lock();
+        outdated.iter().filter(|(id, _)| members.contains_key(id)).map(|(_, server)| server.clone()).collect()
+    }
+}
