@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use apimachinery::stored_time::{credible, is_in_future};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
@@ -94,11 +95,14 @@ impl RotatingFile {
         let files = fs::read_dir(self.directory())?.flatten();
         let mut backups: Vec<_> =
             files.filter_map(|file| Some((time_of(file.file_name().to_str()?)?, file.path()))).collect();
-        backups.sort_by(|a, b| b.cmp(a));
+        // A file from the future must not push out the later ones.
+        backups.sort_by_key(|(time, _)| (is_in_future(*time, now), std::cmp::Reverse(*time)));
         let LogRotation { backups_max, days_max, .. } = self.rotation;
         let age_max = SignedDuration::from_hours(24 * i64::from(days_max));
         for (newer, (time, path)) in backups.into_iter().enumerate() {
-            if (backups_max > 0 && newer >= backups_max) || (days_max > 0 && now.duration_since(time) > age_max) {
+            if (backups_max > 0 && newer >= backups_max)
+                || (days_max > 0 && now.duration_since(credible(time, now)) > age_max)
+            {
                 fs::remove_file(path)?;
             }
         }
@@ -123,5 +127,16 @@ mod tests {
         texts.sort();
         assert_eq!(texts, ["", "1234\n5678\n", "9\n"]);
         assert!(directory.path().join(old[1]).exists());
+    }
+
+    #[test]
+    fn a_file_from_the_future_pushes_out_no_later_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let future = directory.path().join("audit-2999-01-01T00-00-00.000.log");
+        fs::write(&future, "").unwrap();
+        let rotation = LogRotation { bytes_max: 10, backups_max: 1, days_max: 30 };
+        let mut log = RotatingFile::open(&directory.path().join("audit.log"), rotation).unwrap();
+        assert!(["1234", "5678", "9"].iter().all(|event| log.append(event)));
+        assert!(!future.exists());
     }
 }

@@ -31,6 +31,7 @@ pub mod patch;
 pub mod quantity;
 pub mod size;
 pub mod status;
+pub mod stored_time;
 pub mod text;
 pub mod time;
 pub mod tree;

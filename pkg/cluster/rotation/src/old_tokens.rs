@@ -1,9 +1,10 @@
 //! Finds the pods and Secrets that may still hold a ServiceAccount token of an earlier key.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::time::parse_seconds;
+use apimachinery::stored_time::is_in_future;
 use client::{Client, percent_encode, raw};
 use futures::future::BoxFuture;
+use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
 const LISTS: [(&str, &str); 2] = [
@@ -44,7 +45,11 @@ pub fn find(admin: &Client, rotated: i64, now: i64) -> BoxFuture<'_, Result<Vec<
 }
 
 fn holder(kind: &str, object: &Value, rotated: i64, now: i64) -> Option<OldTokenHolder> {
-    if parse_seconds(object.meta_str("creationTimestamp")).is_some_and(|created| created > rotated) {
+    // A time in the future does not prove that the object is younger than the key.
+    let is_younger = |created: Timestamp| {
+        created.as_second() > rotated && !is_in_future(created, Timestamp::from_second(now).unwrap_or_default())
+    };
+    if apimachinery::time::parse(object.meta_str("creationTimestamp")).is_some_and(is_younger) {
         return None;
     }
 

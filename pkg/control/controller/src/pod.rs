@@ -5,6 +5,7 @@ mod wire;
 use std::hash::Hash;
 use std::sync::{Arc, LazyLock};
 
+use apimachinery::stored_time::credible;
 use client::Interner;
 use compact_str::CompactString;
 use failover::choice::{self, FailoverMode};
@@ -203,7 +204,7 @@ impl SlimPod {
         let since = self.ready_changed.filter(|_| self.is_ready());
         match since {
             Some(since) if min_ready_seconds > 0 => {
-                let left = since.as_second() + i64::from(min_ready_seconds) - now.as_second();
+                let left = credible(since, now).as_second() + i64::from(min_ready_seconds) - now.as_second();
                 std::time::Duration::from_secs(u64::try_from(left).unwrap_or(0))
             }
             _ => std::time::Duration::ZERO,
@@ -273,6 +274,7 @@ mod tests {
         assert!(!pod.is_available(5, at(14)));
         assert!(pod.is_available(5, at(15)));
         assert_eq!(pod.available_in(5, at(11)).as_secs(), 4);
+        assert_eq!([-9000, -8995].map(|now| pod.is_available(5, at(now))), [false, true], "the clock was set back");
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
@@ -113,7 +114,7 @@ fn step_of_deleted(range: &ServiceCIDR, may_go: bool, now: Timestamp) -> Service
         };
     }
     let deleted = range.metadata.deletion_timestamp.as_ref().map_or(now, |time| time.0);
-    match Duration::try_from(GRACE - now.duration_since(deleted)) {
+    match Duration::try_from(GRACE - now.duration_since(credible(deleted, now))) {
         Ok(left) if !left.is_zero() => ServiceCidrStep::Wait(left),
         _ => ServiceCidrStep::RemoveFinalizer,
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::{Api, Cached as _, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
@@ -27,17 +28,17 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
 }
 
 /// When the job expires, if it has ended and has a time limit.
-fn expiry(job: &Job) -> Option<Timestamp> {
+fn expiry(job: &Job, now: Timestamp) -> Option<Timestamp> {
     let seconds = job.spec.as_ref()?.ttl_seconds_after_finished?;
     let ended = job.status.as_ref()?.conditions.iter().flatten().find(|condition| {
         (condition.type_ == "Complete" || condition.type_ == "Failed") && condition.status == "True"
     })?;
-    ended.last_transition_time.as_ref()?.0.checked_add(SignedDuration::from_secs(seconds.into())).ok()
+    credible(ended.last_transition_time.as_ref()?.0, now).checked_add(SignedDuration::from_secs(seconds.into())).ok()
 }
 
 async fn sync(context: &ControllerContext, jobs: &Store<Job>, key: ObjectKey) -> SyncResult {
     let Some(job) = jobs.get_key(&key).filter(|job| job.metadata.deletion_timestamp.is_none()) else { return Ok(None) };
-    let Some(expiry) = expiry(&job) else { return Ok(None) };
+    let Some(expiry) = expiry(&job, context.now()) else { return Ok(None) };
     // A short job would be gone before its creator has begun to wait for it.
     let grace = grace::left(job.metadata.creation_timestamp.as_ref(), context.now());
     let left = Duration::try_from(expiry.duration_since(context.now())).unwrap_or_default().max(grace);
@@ -56,7 +57,7 @@ async fn sync(context: &ControllerContext, jobs: &Store<Job>, key: ObjectKey) ->
 }
 
 fn expiry_passed(live: &Job, cached: &Job, now: Timestamp) -> bool {
-    live.metadata.uid == cached.metadata.uid && expiry(live).is_some_and(|expiry| expiry <= now)
+    live.metadata.uid == cached.metadata.uid && expiry(live, now).is_some_and(|expiry| expiry <= now)
 }
 
 #[cfg(test)]
@@ -72,8 +73,8 @@ mod tests {
                 [{ "type": "Failed", "status": status, "lastTransitionTime": "2026-01-01T00:00:00Z" }] } }))
             .unwrap()
         };
-        assert_eq!(expiry(&job("True", Some(60))), "2026-01-01T00:01:00Z".parse().ok());
-        assert_eq!(expiry(&job("False", Some(60))), None);
-        assert_eq!(expiry(&job("True", None)), None);
+        assert_eq!(expiry(&job("True", Some(60)), Timestamp::MAX), "2026-01-01T00:01:00Z".parse().ok());
+        assert_eq!(expiry(&job("False", Some(60)), Timestamp::MAX), None);
+        assert_eq!(expiry(&job("True", None), Timestamp::MAX), None);
     }
 }

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::stored_time::is_in_future;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 const HOUR: i64 = 3600;
@@ -33,6 +35,8 @@ pub struct OrderHistory {
     hosts: BTreeMap<String, HostHistory>,
     /// The CA wants no request at all before this time.
     paused_until: i64,
+    /// When an order last began or ended. It exposes a clock that was fast.
+    changed_at: i64,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -94,8 +98,11 @@ pub enum Obstacle<'a> {
 }
 
 impl OrderHistory {
-    /// Drops what no limit needs any more, and the times of a clock that was far ahead.
+    /// Drops what no limit needs any more, and the times of a clock that was ahead.
     pub fn forget_old(&mut self, now: i64) {
+        if self.is_from_fast_clock(now) {
+            *self = Self::default();
+        }
         if self.paused_until > now + WAIT_MAX + HOUR {
             self.paused_until = 0;
         }
@@ -103,6 +110,13 @@ impl OrderHistory {
             host.orders.retain(|start| (now - HOUR..now + DAY).contains(start));
         }
         self.hosts.retain(|_, host| host.expiry() > now && host.retry_at <= now + WAIT_MAX + HOUR);
+    }
+
+    fn is_from_fast_clock(&self, now: i64) -> bool {
+        // Version 0.5.0 keeps only the starts of the orders.
+        let latest = self.hosts.values().flat_map(|host| &host.orders).copied().fold(self.changed_at, i64::max);
+        let time = |second| Timestamp::from_second(second).unwrap_or_default();
+        is_in_future(time(latest), time(now))
     }
 
     /// The earliest time for an order with this host.
@@ -145,6 +159,7 @@ impl OrderHistory {
     }
 
     pub fn begin(&mut self, order: &PlannedOrder) {
+        self.changed_at = order.start;
         for name in &order.hosts {
             let host = self.hosts.entry(name.clone()).or_default();
             host.namespace.clone_from(&order.namespace);
@@ -156,6 +171,7 @@ impl OrderHistory {
 
     /// A second call for the same order changes no count.
     pub fn finish(&mut self, order: &PlannedOrder, failure: Option<&OrderFailure>, now: i64) {
+        self.changed_at = now;
         let asked = failure.map_or(0, |failure| failure.retry_at.min(now + WAIT_MAX));
         if failure.is_some_and(|failure| failure.pauses_all) {
             self.paused_until = self.paused_until.max(asked);

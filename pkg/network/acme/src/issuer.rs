@@ -8,7 +8,7 @@ use client::election::Election;
 use client::{Client, EventType, Informers, ObjectReference, Recorder, WatchScope};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
-use component_base::clock::sleep_until;
+use component_base::clock::{jumps, sleep_until};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -80,6 +80,7 @@ impl Issuer {
         let mut requests = self.orderer.requests.clone();
         let records = informers.get::<Secret>(record::scope(&self.orderer.directory));
         let mut record_changes = records.subscribe();
+        let mut jumps = jumps();
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let current = requests.borrow_and_update().clone();
@@ -99,6 +100,7 @@ impl Issuer {
                 Some((order, outcome)) = self.outcomes.next() => self.end(order, outcome, &current.wanted),
                 Ok(()) = requests.changed() => {}
                 _ = record_changes.next() => {}
+                Ok(()) = jumps.changed() => self.repeat_at = 0,
                 () = sleep_until(time), if next_look.is_some() => {}
             }
         }

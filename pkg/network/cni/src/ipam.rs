@@ -184,10 +184,10 @@ impl Ipam {
         self.release_addresses(|_, id, name| stale(id, name))
     }
 
-    /// The time since an address was reserved.
+    /// The time since an address was reserved. A reservation from the future is as old as it is far ahead.
     pub fn age(&self, address: IpAddr) -> Option<Duration> {
         let metadata = fs::metadata(self.dir.join(address.to_string())).ok()?;
-        metadata.modified().ok()?.elapsed().ok()
+        Some(metadata.modified().ok()?.elapsed().unwrap_or_else(|ahead| ahead.duration()))
     }
 
     /// Like [`Self::release_where`], but `stale` also gets the address.

@@ -143,15 +143,16 @@ impl SecretCache {
         Some(format!("{key}: {fault}"))
     }
 
-    /// Waits until a certificate becomes valid or expires.
+    /// Waits until a certificate becomes valid or expires, or the clock is set.
     pub async fn validity_changed(&self) {
+        let mut jumps = component_base::clock::jumps();
         let readable = self.current.values().filter_map(|parsed| parsed.certificate.as_ref().ok());
         let times = readable.flat_map(|(_, facts)| [facts.not_before, facts.not_after]);
-        match times.filter(|time| *time > self.now).min() {
-            Some(next) => {
-                component_base::clock::sleep_until(UNIX_EPOCH + Duration::from_secs(next.unsigned_abs())).await
-            }
-            None => std::future::pending().await,
+        let next = times.filter(|time| *time > self.now).min();
+        let time = UNIX_EPOCH + Duration::from_secs(next.unwrap_or_default().unsigned_abs());
+        tokio::select! {
+            () = component_base::clock::sleep_until(time), if next.is_some() => {}
+            _ = jumps.changed() => {}
         }
     }
 }

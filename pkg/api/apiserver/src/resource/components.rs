@@ -4,6 +4,7 @@
 //! checked directly.
 
 use apimachinery::meta::ObjectExt as _;
+use apimachinery::stored_time::credible;
 use apimachinery::{ApiError, ApiResult};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
@@ -63,7 +64,7 @@ fn health_of(name: &str, lease: Option<&Value>, now: Timestamp) -> Result<(), St
     }
     let renewed: Option<Timestamp> = lease.str_at("spec/renewTime").parse().ok();
     let seconds = lease.i64_at("spec/leaseDurationSeconds").unwrap_or(0);
-    let since = renewed.map(|renewed| now.duration_since(renewed));
+    let since = renewed.map(|renewed| now.duration_since(credible(renewed, now)));
     if since.is_some_and(|since| since <= SignedDuration::from_secs(seconds)) {
         Ok(())
     } else {

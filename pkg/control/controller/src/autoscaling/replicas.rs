@@ -7,6 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -120,6 +121,7 @@ fn readiness(pod: &Pod) -> Option<(bool, Timestamp)> {
 fn is_warming_up(pod: &Pod, sample: &PodSample, now: Timestamp) -> bool {
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
     let (Some(started), Some((is_ready, since))) = (started, readiness(pod)) else { return true };
+    let (started, since) = (credible(started, now), credible(since, now));
     if started + CPU_INITIALIZATION > now {
         !is_ready || sample.at < since + sample.window
     } else {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::Api;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
@@ -19,7 +20,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
 }
 
 async fn sync(context: &ControllerContext, request: &CertificateSigningRequest) -> SyncResult {
-    let Some(end) = end(request) else { return Ok(None) };
+    let Some(end) = end(request, context.now()) else { return Ok(None) };
     let left = end.duration_since(context.now());
     if left > SignedDuration::ZERO {
         return Ok(Some(Duration::try_from(left).unwrap_or_default()));
@@ -33,10 +34,10 @@ async fn sync(context: &ControllerContext, request: &CertificateSigningRequest) 
 }
 
 /// When the request is to be removed; `None` if not by itself.
-pub(super) fn end(request: &CertificateSigningRequest) -> Option<Timestamp> {
+pub(super) fn end(request: &CertificateSigningRequest, now: Timestamp) -> Option<Timestamp> {
     let created = request.metadata.creation_timestamp.as_ref().map(|time| time.0);
     if conditions(request).is_empty() {
-        return created?.checked_add(PENDING).ok();
+        return credible(created?, now).checked_add(PENDING).ok();
     }
     let issued = certificate(request);
     let decided = conditions(request).iter().filter(|condition| match condition.type_.as_str() {
@@ -44,7 +45,8 @@ pub(super) fn end(request: &CertificateSigningRequest) -> Option<Timestamp> {
         APPROVED => issued.is_some(),
         _ => false,
     });
-    let decided = decided.filter_map(|condition| condition.last_update_time.as_ref()?.0.checked_add(DECIDED).ok());
+    let decided =
+        decided.filter_map(|condition| credible(condition.last_update_time.as_ref()?.0, now).checked_add(DECIDED).ok());
     let expired = issued.and_then(|pem| {
         let block = pki::inspect::pem_blocks(std::str::from_utf8(pem).ok()?).into_iter().next()?;
         Timestamp::from_second(pki::inspect::certificate_facts(&block.der)?.not_after).ok()

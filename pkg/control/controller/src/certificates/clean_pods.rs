@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::PodCertificateRequest;
@@ -38,7 +39,7 @@ async fn sync(context: &ControllerContext, requests: &Store<PodCertificateReques
 /// The time until the request is removed.
 fn left(request: &PodCertificateRequest, now: Timestamp) -> Duration {
     let created = request.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
-    Duration::try_from(created.duration_since(now) + LIFETIME).unwrap_or_default()
+    Duration::try_from(credible(created, now).duration_since(now) + LIFETIME).unwrap_or_default()
 }
 
 #[cfg(test)]

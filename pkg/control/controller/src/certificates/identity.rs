@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
@@ -171,7 +172,7 @@ pub(super) fn plan(secret: &Secret, node: Option<&Node>, now: Timestamp) -> Node
         });
     }
     let created = secret.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
-    let left = UNUSED - now.duration_since(created);
+    let left = UNUSED - now.duration_since(credible(created, now));
     if left > SignedDuration::ZERO {
         NodeIdentityPlan::Wait(Duration::try_from(left).unwrap_or_default())
     } else {

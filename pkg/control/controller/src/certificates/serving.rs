@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::WatchScope;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
@@ -56,7 +57,7 @@ pub(super) async fn decide(
 
 fn is_young(request: &CertificateSigningRequest, now: Timestamp) -> bool {
     let created = request.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    created.is_some_and(|created| now.duration_since(created) < PATIENCE)
+    created.is_some_and(|created| now.duration_since(credible(created, now)) < PATIENCE)
 }
 
 fn server_addresses(slice: &Option<Arc<EndpointSlice>>) -> impl Iterator<Item = String> {

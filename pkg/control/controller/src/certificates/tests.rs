@@ -68,7 +68,7 @@ fn requests_go_when_they_are_done_with() {
         if let Some(pem) = pem {
             status["certificate"] = json!(k8s_openapi::ByteString(pem.into_bytes()));
         }
-        clean::end(&request("example.com/x", "a", &[], status)).map(|end| end.to_string())
+        clean::end(&request("example.com/x", "a", &[], status), jiff::Timestamp::MAX).map(|end| end.to_string())
     };
     let live = CertificateAuthority::generate("ca").unwrap().issue_client("a", &[]).unwrap().cert_pem();
     assert_eq!(end(&[], None).as_deref(), Some("2026-01-02T00:00:00Z"), "a day without a decision");

@@ -88,6 +88,8 @@ impl CronJobController {
 
     /// Updates the list of running jobs to match the existing jobs.
     async fn follow(&self, cron_job: &CronJob, jobs: &[Arc<Job>], status: &mut CronJobStatus) -> Result<(), Error> {
+        let now = self.context.now();
+        let recency = |time: &Option<Time>| time.as_ref().map(|time| plan::recency(time.0, now));
         let mut active = status.active.take().unwrap_or_default();
         for job in jobs {
             let listed = active.iter().any(|reference| reference.uid == job.metadata.uid);
@@ -103,7 +105,7 @@ impl CronJobController {
             }
 
             let completed = job.status.as_ref().and_then(|status| status.completion_time.clone());
-            if ended(job) == Some("Complete") && completed > status.last_successful_time {
+            if ended(job) == Some("Complete") && recency(&completed) > recency(&status.last_successful_time) {
                 status.last_successful_time = completed;
             }
         }
@@ -249,6 +251,7 @@ impl CronJobController {
             ("Complete", cron_job.spec.successful_jobs_history_limit),
             ("Failed", cron_job.spec.failed_jobs_history_limit),
         ];
+        let now = self.context.now();
         let mut old = Vec::new();
         for (how, limit) in limits {
             let Some(limit) = limit else { continue };
@@ -257,7 +260,8 @@ impl CronJobController {
                 .filter(|job| ended(job) == Some(how) && job.metadata.deletion_timestamp.is_none())
                 .collect();
             done.sort_by_key(|job| {
-                let started = job.status.as_ref().and_then(|status| status.start_time.clone());
+                let started =
+                    job.status.as_ref().and_then(|status| Some(plan::recency(status.start_time.as_ref()?.0, now)));
                 (started.is_none(), started, job.name().to_owned())
             });
             let surplus = done.len().saturating_sub(usize::try_from(limit).unwrap_or(0));

@@ -4,6 +4,7 @@
 use std::iter::successors;
 
 use apimachinery::cron::CronSchedule;
+use apimachinery::stored_time::{credible, is_in_future};
 use jiff::{SignedDuration, Timestamp};
 
 /// More missed runs than this suggest that the clock jumped.
@@ -19,7 +20,7 @@ pub(super) struct DueRuns {
 
 /// What is due at `now`, given the time of the last run (or of the object's creation).
 pub(super) fn due(schedule: &CronSchedule, last: Timestamp, deadline_seconds: Option<i64>, now: Timestamp) -> DueRuns {
-    let mut from = last;
+    let mut from = credible(last, now);
     if let Some(seconds) = deadline_seconds {
         let earliest = now.checked_sub(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MIN);
         from = from.max(earliest);
@@ -36,6 +37,11 @@ pub(super) fn due(schedule: &CronSchedule, last: Timestamp, deadline_seconds: Op
     let start = |power: u32| Timestamp::from_second(late.as_second() + (steps - (1 << power)).max(0) * step).ok();
     let missed = (0..40).find_map(|power| runs_after(start(power)?).last()).or(Some(late));
     DueRuns { missed, too_many: true, next: schedule.next(now) }
+}
+
+/// Orders the times of a CronJob's jobs. One in the future counts as the oldest, or it would outlast all later jobs.
+pub(super) fn recency(time: Timestamp, now: Timestamp) -> (bool, Timestamp) {
+    (!is_in_future(time, now), time)
 }
 
 #[cfg(test)]
@@ -66,5 +72,16 @@ mod tests {
         let office_hours = CronSchedule::parse("0 9-17 * * 1-5", TimeZone::UTC).unwrap();
         let on_sunday = due(&office_hours, at("2025-01-01T00:00:00Z"), None, at("2026-01-04T12:00:00Z"));
         assert_eq!(on_sunday.missed, Some(at("2026-01-02T17:00:00Z")));
+    }
+
+    #[test]
+    fn a_run_in_the_future_stops_no_schedule() {
+        let schedule = CronSchedule::parse("*/10 * * * *", TimeZone::UTC).unwrap();
+        let future = at("2026-01-31T00:00:00Z");
+        assert_eq!(due(&schedule, future, None, at("2026-01-01T00:05:00Z")).missed, None);
+
+        let now = at("2026-01-01T00:10:00.001Z");
+        assert_eq!(due(&schedule, future, None, now).missed, Some(at("2026-01-01T00:10:00Z")));
+        assert!(recency(future, now) < recency(at("2025-12-31T00:00:00Z"), now));
     }
 }

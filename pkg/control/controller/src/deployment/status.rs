@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -137,9 +138,9 @@ fn is_progressing(old: &DeploymentStatus, new: &DeploymentStatus) -> bool {
         || n(new.available_replicas) > n(old.available_replicas)
 }
 
-fn deadline(deployment: &Deployment, condition: &DeploymentCondition) -> Option<Timestamp> {
+fn deadline(deployment: &Deployment, condition: &DeploymentCondition, now: Timestamp) -> Option<Timestamp> {
     let seconds = progress_deadline(deployment)?;
-    let from = condition.last_update_time.as_ref()?.0;
+    let from = credible(condition.last_update_time.as_ref()?.0, now);
     from.checked_add(SignedDuration::from_secs(seconds.into())).ok()
 }
 
@@ -148,7 +149,7 @@ fn is_timed_out(deployment: &Deployment, status: &DeploymentStatus, now: Timesta
     match condition.reason.as_deref() {
         Some(NEW_SET_AVAILABLE) => false,
         Some(TIMED_OUT) => true,
-        _ => deadline(deployment, condition).is_some_and(|deadline| deadline < now),
+        _ => deadline(deployment, condition, now).is_some_and(|deadline| deadline < now),
     }
 }
 
@@ -220,7 +221,7 @@ pub(super) fn until_deadline(deployment: &Deployment, status: &DeploymentStatus,
     if is_complete(deployment, status) || matches!(reason, Some(TIMED_OUT | NEW_SET_AVAILABLE | PAUSED)) {
         return None;
     }
-    let left = deadline(deployment, condition)?.duration_since(now) + SignedDuration::from_secs(1);
+    let left = deadline(deployment, condition, now)?.duration_since(now) + SignedDuration::from_secs(1);
     Some(Duration::try_from(left).unwrap_or(Duration::from_secs(1)))
 }
 
@@ -279,6 +280,8 @@ mod tests {
         let text = "ReplicaSet \"web-new\" has timed out progressing.".to_owned();
         assert_eq!(progressing(&late), ("False".into(), TIMED_OUT.into(), text, 601));
         assert_eq!(until_deadline(&d, &late, at(700)), None);
+        // The clock was set back.
+        assert_eq!([-9000, -8399].map(|now| is_timed_out(&d, &first, at(now))), [false, true]);
         // The rollout finishes after all.
         let old = set("web-old", 0, 0);
         let new = set("web-new", 3, 3);

@@ -7,6 +7,7 @@ mod stale;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::{Cached, EventType, Informer, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use failover::suspicion::is_silent;
 use jiff::Timestamp;
@@ -149,7 +150,7 @@ impl DisruptionController {
         let (status, again) = match self.status(&budget, now).await {
             Ok(status) => {
                 let granted = status.disrupted_pods.iter().flatten();
-                let end = granted.map(|(_, at)| at.0.as_second() + plan::GRANTED_SECONDS).min();
+                let end = granted.map(|(_, at)| credible(at.0, now).as_second() + plan::GRANTED_SECONDS).min();
                 (status, Ok(end.map(|at| Duration::from_secs(u64::try_from(at - now.as_second()).unwrap_or(0).max(1)))))
             }
             Err(error) => {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::stored_time::credible;
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
@@ -74,7 +75,7 @@ fn granted(budget: &PodDisruptionBudget, pod: &SlimPod) -> Option<Timestamp> {
 }
 
 fn is_overdue(granted: Timestamp, now: Timestamp) -> bool {
-    granted.as_second() + GRANTED_SECONDS <= now.as_second()
+    credible(granted, now).as_second() + GRANTED_SECONDS <= now.as_second()
 }
 
 /// Pods whose eviction was granted but that still exist.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::{Api, Cached as _, Informer, ObjectChange, ObjectKey, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -55,7 +56,7 @@ fn left(pod: &SlimPod, now: Timestamp) -> Option<Duration> {
     if !pod.is_active() || condition.reason == "TerminationByKubelet" {
         return None;
     }
-    let since = pod.disruption_changed.map_or(STALE_AFTER, |changed| now.duration_since(changed));
+    let since = pod.disruption_changed.map_or(STALE_AFTER, |changed| now.duration_since(credible(changed, now)));
     Some(Duration::try_from(STALE_AFTER - since).unwrap_or_default())
 }
 

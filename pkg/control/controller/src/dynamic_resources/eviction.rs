@@ -161,7 +161,7 @@ impl DeviceEvictionController {
         let slices = |pool: &PoolId| self.slices.get(&pool.to_string());
         let evictions = claims
             .filter(|claim| is_reserved_for(claim, pod))
-            .filter_map(|claim| find_eviction(&claim, slices, rules, since));
+            .filter_map(|claim| find_eviction(&claim, slices, rules, since, self.context.now()));
         evictions.reduce(|one, other| one.join(Some(other)))
     }
 

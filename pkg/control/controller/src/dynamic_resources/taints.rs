@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::sync::Arc;
 
+use apimachinery::stored_time::credible;
 use device_allocation::taint::{applies, is_tolerated};
 use device_allocation::{DeviceId, PoolId, Slice};
 use jiff::{SignedDuration, Timestamp};
@@ -55,6 +56,7 @@ pub fn find_eviction(
     slices: impl Fn(&PoolId) -> Vec<Arc<Slice>>,
     rules: &[Arc<DeviceTaintRule>],
     since: Timestamp,
+    now: Timestamp,
 ) -> Option<DeviceEviction> {
     let mut found: Option<DeviceEviction> = None;
     for result in results(claim) {
@@ -67,7 +69,7 @@ pub fn find_eviction(
         let of_rules = of_rules.map(|rule| (rule.metadata.name.clone(), &rule.spec.taint));
         let tolerations = result.tolerations.as_deref().unwrap_or_default();
         for (rule, taint) in own.map(|(_, taint)| (None, taint)).chain(of_rules) {
-            if let Some(at) = deadline(taint, tolerations, since) {
+            if let Some(at) = deadline(taint, tolerations, since, now) {
                 found = Some(DeviceEviction { at, rules: rule.into_iter().collect() }.join(found));
             }
         }
@@ -76,8 +78,13 @@ pub fn find_eviction(
 }
 
 /// Returns the end of the shortest toleration, or `None` if one has no end.
-fn deadline(taint: &DeviceTaint, tolerations: &[DeviceToleration], since: Timestamp) -> Option<Timestamp> {
-    let added = taint.time_added.as_ref().map_or(since, |time| time.0);
+fn deadline(
+    taint: &DeviceTaint,
+    tolerations: &[DeviceToleration],
+    since: Timestamp,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let added = credible(taint.time_added.as_ref().map_or(since, |time| time.0), now);
     let tolerating = tolerations.iter().filter(|toleration| is_tolerated(taint, from_ref(*toleration)));
     let seconds: Option<Vec<i64>> = tolerating.map(|toleration| toleration.toleration_seconds).collect();
     let shortest = SignedDuration::from_secs(seconds?.into_iter().min().unwrap_or(0).max(0));
@@ -141,7 +148,7 @@ mod tests {
                 json!({ "request": "r", "driver": "d", "pool": "p", "device": device, "tolerations": tolerations });
             let status = json!({ "allocation": { "devices": { "results": [result] } } });
             let claim = serde_json::from_value(json!({ "metadata": {}, "spec": {}, "status": status })).unwrap();
-            let found = find_eviction(&claim, |_| slices.clone(), &rules, Timestamp::UNIX_EPOCH);
+            let found = find_eviction(&claim, |_| slices.clone(), &rules, Timestamp::UNIX_EPOCH, Timestamp::MAX);
             let found = found.map(|found| (found.at.as_second(), Vec::from_iter(found.rules).join(",")));
             assert_eq!(found, expected.map(|(at, rules)| (at, rules.to_owned())), "{shown}");
         }

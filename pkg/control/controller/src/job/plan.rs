@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -104,7 +105,7 @@ fn start(view: &JobView<'_>, plan: &mut JobPlan) {
     }
     let deadline = view.spec.active_deadline_seconds.filter(|_| !view.is_suspended());
     if let (Some(seconds), Some(start)) = (deadline, &status.start_time) {
-        let end = start.0.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX);
+        let end = credible(start.0, view.now).checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX);
         plan.again = Duration::try_from(end.duration_since(view.now)).ok().filter(|left| !left.is_zero());
     }
 }
@@ -130,7 +131,7 @@ fn end(view: &JobView<'_>, counted: &CountedPods, status: &JobStatus) -> Option<
     if counted.failed > limit || restarts_exceed(view, limit) {
         return fail("BackoffLimitExceeded", "Job has reached the specified backoff limit");
     }
-    let passed = status.start_time.as_ref().map(|start| view.now.as_second() - start.0.as_second());
+    let passed = status.start_time.as_ref().map(|start| view.now.as_second() - credible(start.0, view.now).as_second());
     if let (Some(seconds), Some(passed)) = (view.spec.active_deadline_seconds, passed)
         && !view.is_suspended()
         && passed >= seconds

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use component_base::backoff::exponential_delay;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
@@ -28,7 +29,7 @@ impl JobBackoff {
     pub(super) fn left(&self, now: Timestamp) -> Duration {
         let Some(last) = self.last.filter(|_| self.failures > 0) else { return Duration::ZERO };
         let wait = exponential_delay(BACKOFF_MIN, BACKOFF_MAX, self.failures - 1);
-        let passed = Duration::try_from(now.duration_since(last)).unwrap_or_default();
+        let passed = Duration::try_from(now.duration_since(credible(last, now))).unwrap_or_default();
         wait.saturating_sub(passed)
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{JobSpec, UncountedTerminatedPods};
 
@@ -225,7 +226,7 @@ fn replaced(view: &JobView<'_>, fresh: &[&Arc<SlimPod>], counted: &CountedPods) 
 fn note_failure(view: &JobView<'_>, pod: &SlimPod, counted: &mut CountedPods, backoff: &mut JobBackoff) -> bool {
     if !view.per_index() {
         backoff.failures += 1;
-        backoff.last = backoff.last.max(Some(finished_at(pod).unwrap_or(view.now)));
+        backoff.last = backoff.last.max(Some(credible(finished_at(pod).unwrap_or(view.now), view.now)));
     }
     if view.is_indexed() && view.valid_index(pod).is_none() {
         return false;

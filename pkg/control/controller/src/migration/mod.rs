@@ -12,6 +12,7 @@ mod objects;
 use std::sync::Arc;
 
 use apimachinery::GroupResource;
+use apimachinery::stored_time::credible;
 use client::{Api, Cached as _, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
@@ -166,7 +167,8 @@ impl MigrationController {
         let served = discover(&self.context.client).await?;
         let Some(found) = served.find(&resource.group, &resource.resource) else {
             let created = migration.metadata.creation_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
-            if self.context.now().duration_since(created) < UNKNOWN_FOR {
+            let now = self.context.now();
+            if now.duration_since(credible(created, now)) < UNKNOWN_FOR {
                 return Err(Error::Wait("the resource is not served yet"));
             }
             return Ok(Err("resource does not exist in discovery".to_owned()));

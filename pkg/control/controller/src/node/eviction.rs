@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use failover::permit;
 use jiff::Timestamp;
@@ -39,12 +40,12 @@ fn no_execute(node: &Node) -> Vec<Taint> {
 }
 
 /// A pod that came after a taint gets its whole time, too.
-fn toleration_time(pod: &SlimPod, mut taints: Vec<Taint>, since: Timestamp) -> TolerationTime {
+fn toleration_time(pod: &SlimPod, mut taints: Vec<Taint>, since: Timestamp, now: Timestamp) -> TolerationTime {
     let created = pod.created.unwrap_or(Timestamp::MIN);
     for added in taints.iter_mut().filter_map(|taint| taint.time_added.as_mut()) {
-        added.0 = added.0.max(created);
+        added.0 = credible(added.0, now).max(credible(created, now));
     }
-    plan::stay(&pod.tolerations, &taints, since)
+    plan::stay(&pod.tolerations, &taints, credible(since, now))
 }
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
@@ -99,7 +100,7 @@ impl TaintEvictionController {
         };
         let now = self.context.now();
         let since = self.marked.lock().get(&key).copied().unwrap_or(now);
-        let until = match toleration_time(&pod, no_execute(&node), since) {
+        let until = match toleration_time(&pod, no_execute(&node), since, now) {
             TolerationTime::Forever => {
                 if self.marked.lock().remove(&key).is_some() {
                     self.event(&pod, &format!("Cancelling deletion of Pod {key}"));
@@ -150,7 +151,10 @@ mod tests {
         let pod = json!({ "metadata": { "creationTimestamp": "2026-01-02T00:00:00Z" }, "spec": spec });
         let pod: SlimPod = serde_json::from_value(pod).unwrap();
         let taints = json!([{ "key": "a", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z" }]);
-        let time = toleration_time(&pod, serde_json::from_value(taints).unwrap(), pod.created.unwrap());
-        assert_eq!(time, TolerationTime::Until("2026-01-02T00:01:00Z".parse().unwrap()));
+        let time = |now| toleration_time(&pod, serde_json::from_value(taints.clone()).unwrap(), now, now);
+        assert_eq!(time(pod.created.unwrap()), TolerationTime::Until("2026-01-02T00:01:00Z".parse().unwrap()));
+
+        let set_back = ["2025-12-01T00:00:00Z", "2025-12-01T00:00:30Z"].map(|now| time(now.parse().unwrap()));
+        assert_eq!(set_back, [TolerationTime::Until("2025-12-01T00:01:00Z".parse().unwrap()); 2]);
     }
 }

@@ -191,13 +191,15 @@ fn the_ca_names_the_time_of_the_next_order() {
 
 #[test]
 fn a_clock_that_was_ahead_blocks_nothing() {
-    let mut world = World { now: START + 365 * DAY, ..World::new(&["bad"]) };
-    world.play(HOUR);
-    world.now = START;
-    world.bad.clear();
+    for ahead in [2 * HOUR, 3 * DAY, 365 * DAY] {
+        let mut world = World { now: START + ahead, ..World::new(&["bad"]) };
+        world.play(HOUR);
+        world.now = START;
+        world.bad.clear();
 
-    world.play(1);
-    assert_eq!(world.certified(0), "bad");
+        world.play(1);
+        assert_eq!(world.certified(0), "bad", "{ahead} s ahead");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::EventType::{Normal, Warning};
 use cri::v1;
 use guard::Request;
@@ -99,8 +100,9 @@ impl PodWorker {
         let Some(start) = self.status.start_time.as_ref().map(|t| t.0) else {
             return false;
         };
-        let deadline = start + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-        if deadline <= jiff::Timestamp::now() {
+        let now = jiff::Timestamp::now();
+        let deadline = credible(start, now) + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+        if deadline <= now {
             return true;
         }
         self.wake_at_time(deadline);

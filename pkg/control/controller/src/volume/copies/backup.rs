@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::is_in_future;
 use client::WorkQueue;
 use compact_str::CompactString;
 use jiff::Timestamp;
@@ -12,7 +13,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use volume_api::backup_request::BackupLifetime;
 use volume_api::copy_rules::{CopyObstacle, has_stale_destination, wants_backups};
-use volume_api::counter::is_in_future;
 use volume_api::job::CopyMethod;
 use volume_api::record::{Beginning, CopyState, VolumeRecord};
 use volume_api::volume::LocalVolume;
@@ -158,7 +158,8 @@ impl VolumeCopyController {
         let state = &mut record.backup;
         record.is_excluded = !is_wanted;
         state.is_expected = schedule.is_some();
-        state.overdue_at = schedule.and_then(|it| backup_times::overdue_at(state.attempted?, &*it.next_time));
+        state.overdue_at =
+            schedule.and_then(|it| backup_times::overdue_at(state.attempted?, self.context.now(), &*it.next_time));
         state.has_old_destination = schedule.is_some_and(|it| has_stale_destination(state, &it.destination));
         if state.has_old_destination {
             state.overdue_at = state.attempted;

@@ -1,5 +1,6 @@
 //! When a volume's next backup is due, and when its last one is too old.
 
+use apimachinery::stored_time::is_in_future;
 use jiff::{SignedDuration, Timestamp};
 
 /// Lets a new application write its first data.
@@ -17,8 +18,16 @@ pub fn first_backup(created: Timestamp, ready: &[Option<Timestamp>]) -> Option<T
     Some(used.checked_add(FIRST_AFTER).ok()?.min(latest))
 }
 
-pub fn overdue_at(last: Timestamp, next_time: impl Fn(Timestamp) -> Option<Timestamp>) -> Option<Timestamp> {
+/// The age of a backup from the future is unknown, so it is overdue already.
+pub fn overdue_at(
+    last: Timestamp,
+    now: Timestamp,
+    next_time: impl Fn(Timestamp) -> Option<Timestamp>,
+) -> Option<Timestamp> {
     let due = next_time(last)?;
+    if is_in_future(last, now) {
+        return Some(Timestamp::UNIX_EPOCH);
+    }
     let interval = next_time(due).map_or(GRACE_MAX, |after| after.duration_since(due));
     due.checked_add(interval.clamp(GRACE_MIN, GRACE_MAX)).ok()
 }
@@ -40,8 +49,9 @@ mod tests {
 
     #[test]
     fn a_backup_is_overdue_one_interval_after_its_time() {
-        let every = |seconds: i64| overdue_at(at(0), |time| Some(at(time.as_second() + seconds)));
+        let every = |seconds: i64| overdue_at(at(0), at(1), |time| Some(at(time.as_second() + seconds)));
         assert_eq!([10, 3600, 86_400].map(every), [130, 7200, 108_000].map(|second| Some(at(second))));
-        assert_eq!(overdue_at(at(0), |_| None), None);
+        assert_eq!(overdue_at(at(0), at(1), |_| None), None);
+        assert!(overdue_at(at(9000), at(100), Some).is_some_and(|time| time < at(100)), "the clock was set back");
     }
 }

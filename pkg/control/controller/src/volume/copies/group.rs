@@ -27,8 +27,8 @@ pub fn due(
     next: impl FnOnce(Option<Timestamp>) -> Option<Timestamp>,
 ) -> Option<Timestamp> {
     match &state.failure {
-        // The clock was set back.
-        _ if state.failure.as_ref().map(|failure| failure.time).or(state.attempted) > Some(now) => Some(now),
+        // The clock was set back. The caller may have read it earlier, so `now` would not be due.
+        _ if state.failure.as_ref().map(|failure| failure.time).or(state.attempted) > Some(now) => Some(Timestamp::MIN),
         Some(failure) => {
             failure.time.checked_add(exponential_delay(RETRY_MIN, retry_max, failure.count.saturating_sub(1))).ok()
         }
@@ -136,7 +136,9 @@ mod tests {
         };
         let mut state = CopyState::default();
         state.succeed(at(100), CompleteCopy::default());
-        assert_eq!([hourly(&state, 200), hourly(&state, 50)], [Some(3700), Some(50)]);
+        assert_eq!(hourly(&state, 200), Some(3700));
+        let (first_reading, second_reading) = (50, 51);
+        assert!(hourly(&state, second_reading).is_some_and(|due| due <= first_reading));
         let retries = [(); 3].map(|()| {
             state.fail(at(200), "no");
             hourly(&state, 200)
