@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use component_base::task::spawn_blocking;
 use kubelet_base::turns::KeyedMutex;
@@ -23,6 +23,9 @@ pub struct VolumeDisks {
     file: PathBuf,
     roots: Mutex<BTreeSet<PathBuf>>,
     turns: KeyedMutex,
+    /// Names this run of the kubelet.
+    pub run: String,
+    pub opened: Instant,
     /// The disks may have changed without a job.
     pub changed: Notify,
     /// A volume has come, so there may be another directory to watch.
@@ -43,6 +46,8 @@ impl VolumeDisks {
             roots: Mutex::new(saved_volume_roots(root_dir)),
             file,
             turns: KeyedMutex::default(),
+            run: format!("{:08x}", rand::random::<u32>()),
+            opened: Instant::now(),
             changed: Notify::new(),
             grown: Notify::new(),
             refusals: Mutex::default(),

@@ -10,6 +10,8 @@ use crate::volume::{BACKUP_CHOICE, LocalVolume};
 pub enum CopyObstacle {
     #[error("an operation has reserved the volume")]
     Reserved,
+    #[error("the volume's directory has gone back to older data; see `coracle status`")]
+    WentBack,
     #[error("the volume's directory is missing on its node; `coracle recover` brings its data back")]
     Missing,
     #[error("the volume's node has not put its directory back yet")]
@@ -27,6 +29,7 @@ impl CopyObstacle {
         let record = &volume.record;
         let obstacles = [
             (volume.operation().is_some() || record.operation.is_some(), Self::Reserved),
+            (record.newer_data.is_some(), Self::WentBack),
             (record.fault == Some(DataFault::Missing), Self::Missing),
             (record.put_back.is_some(), Self::SetAside),
             (record.beginning == Beginning::AwaitsRestore, Self::AwaitsRestore),

@@ -2,10 +2,11 @@
 
 use std::ops::Not;
 
+use apimachinery::stored_time::is_in_future;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::counter::{CopyCounter, is_in_future};
+use crate::counter::CopyCounter;
 use crate::job::CopyMethod;
 
 /// Backups, or standby copies.

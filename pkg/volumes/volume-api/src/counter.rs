@@ -1,10 +1,8 @@
 //! Orders the backups and standby copies of a claim without trusting a clock.
 
-use jiff::{SignedDuration, Timestamp};
+use apimachinery::stored_time::is_in_future;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-
-/// Clocks that differ by less count as right.
-const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_mins(1);
 
 /// Rises with each copy. It is never below the time in microseconds, so the copies of versions up to 0.4.0, which have only
 /// a time, fit into the same order.
@@ -20,10 +18,6 @@ impl CopyCounter {
     pub fn after(known: impl IntoIterator<Item = Self>, now: Timestamp) -> Self {
         known.into_iter().map(|last| Self(last.0.saturating_add(1))).fold(Self::at(now), Self::max)
     }
-}
-
-pub fn is_in_future(time: Timestamp, now: Timestamp) -> bool {
-    time.duration_since(now) > CLOCK_TOLERANCE
 }
 
 /// Takes the times of copies in the order of their counters, and returns `None` for those that a wrong clock may have given.

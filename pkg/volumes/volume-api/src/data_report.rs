@@ -10,6 +10,7 @@ use crate::volume::LocalVolume;
 const DATA_IN_DOUBT: &str = "DataInDoubt";
 const BACKUP_AVAILABLE: &str = "BackupAvailable";
 const RESTORED: &str = "Restored";
+const TWO_VERSIONS: &str = "VolumeHasTwoVersions";
 /// The types of [`conditions`].
 pub const CONDITIONS: [&str; 3] = [DATA_IN_DOUBT, BACKUP_AVAILABLE, RESTORED];
 
@@ -34,6 +35,25 @@ fn list<'a>(nodes: impl Iterator<Item = &'a String>) -> String {
     nodes.map(String::as_str).collect::<Vec<_>>().join(" and ")
 }
 
+/// The text for volumes of one node whose directories have gone back. `None` if there is none.
+pub fn went_back(volumes: &[&LocalVolume]) -> Option<String> {
+    let describe = |volume: &&LocalVolume| {
+        let newer = volume.record.newer_data.as_ref()?;
+        let standby = newer.standby_node.iter().map(|node| format!("its standby copy on {node}"));
+        let places: Vec<_> = standby.chain(newer.is_in_backups.then(|| "its backups".to_owned())).collect();
+        let places = if places.is_empty() { "its last copy".to_owned() } else { list(places.iter()) };
+        Some(format!("{} has two versions: its directory is older than {places}", volume.claim))
+    };
+    let findings = volumes.iter().map(describe).collect::<Option<Vec<_>>>()?.join("; ");
+    let first = volumes.first()?;
+    Some(format!(
+        "the disk of {node} has gone back in time, so pods wait: {findings}. `coracle recover` takes the newer data, and \
+         `coracle volume choose {} --node {node}` keeps the older data of one PVC",
+        arguments(first),
+        node = first.node
+    ))
+}
+
 /// The reason and the text of the record's fault.
 pub fn fault(volume: &LocalVolume) -> Option<(&'static str, String)> {
     if let Some(granted) = &volume.record.granted {
@@ -42,6 +62,10 @@ pub fn fault(volume: &LocalVolume) -> Option<(&'static str, String)> {
             "AwaitsRestore",
             format!("it waits for its backup; if no restore is under way, run `{command}`"),
         ));
+    }
+
+    if let Some(text) = went_back(&[volume]) {
+        return Some((TWO_VERSIONS, text));
     }
 
     let node = &volume.node;
@@ -57,7 +81,7 @@ pub fn fault(volume: &LocalVolume) -> Option<(&'static str, String)> {
                 choice(&volume.claim),
                 arguments(volume)
             );
-            ("VolumeHasTwoVersions", text)
+            (TWO_VERSIONS, text)
         }
     })
 }

@@ -26,6 +26,10 @@ pub enum MountRefusal {
     NotFoundAgain(String),
     #[error("the directory has another version of the data than the volume; see `coracle status`")]
     OtherEpoch,
+    #[error("the directory has gone back to older data than its copies have; see `coracle status`")]
+    WentBack,
+    #[error("the node has just started, and the cluster is still comparing the directory with its copies")]
+    Uncompared,
 }
 
 /// Even the next container of a running pod needs this.
@@ -35,6 +39,13 @@ pub fn check_presence<'a>(volume: &LocalVolume, held: Option<&'a HeldData>) -> R
         return Err(MountRefusal::Blank(volume.path.clone()));
     }
     Ok(held)
+}
+
+/// Holds new pods in the first seconds of a kubelet's `run`. If the store was restored together with the node's disk, only
+/// the copies can tell that the directory has gone back.
+pub fn check_compared(volume: &LocalVolume, held: Option<&HeldData>, run: &str) -> Result<(), MountRefusal> {
+    let has_given_copies = held.and_then(|held| held.stamp.as_ref()).is_some_and(|stamp| stamp.timeline.has_copies());
+    if has_given_copies && volume.awaits_comparison(run) { Err(MountRefusal::Uncompared) } else { Ok(()) }
 }
 
 /// Pods wait for a hand-written volume only during a restore of it, and after one of the cluster.
@@ -78,6 +89,9 @@ pub fn check_new_mount(
         if found < wanted || found > wanted && !belongs_here {
             return Err(MountRefusal::OtherEpoch);
         }
+        if stamp.missed_point(record.reached.as_ref()).is_some() {
+            return Err(MountRefusal::WentBack);
+        }
         if cluster.is_some_and(|cluster| cluster != stamp.version.cluster) {
             return Err(MountRefusal::Unconfirmed);
         }
@@ -101,7 +115,13 @@ mod tests {
         };
         let stamped = |cluster, epoch| directory(Some(DataVersion::after([], cluster, epoch)), true);
         let second = || json!({"version": {"cluster": "c", "epoch": 2}});
+        let reached = |epoch| json!({"reached": {"version": {"cluster": "c", "epoch": epoch}, "position": 1}});
+        let mut condemned = stamped("c", 2);
+        condemned.as_mut().unwrap().stamp.as_mut().unwrap().missed = from_value(reached(2)["reached"].clone()).unwrap();
         for (record, held, node, cluster, expected) in [
+            (reached(2), stamped("c", 2), "a", Some("c"), "WentBack"),
+            (reached(0), stamped("c", 2), "a", Some("c"), "Ok"),
+            (second(), condemned, "a", None, "WentBack"),
             (second(), stamped("c", 2), "a", Some("c"), "Ok"),
             (second(), stamped("c", 4), "a", Some("c"), "Ok"),
             (second(), stamped("c", 4), "b", Some("c"), "OtherEpoch"),

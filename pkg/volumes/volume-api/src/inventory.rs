@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 
 use crate::location::VolumeLocation;
@@ -13,6 +14,17 @@ pub const PATH: &str = "/volumeInventory";
 /// A kubelet changes this annotation of its Node when its disks may have changed without a job.
 pub const CHANGED: &str = "coracle.io/volume-data";
 const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The value of [`CHANGED`]. `run` is new at each start of the kubelet, because its disk may have been restored meanwhile.
+pub fn announcement(cluster: &str, changes: u32, run: &str) -> String {
+    format!("{cluster}/{changes:08x}/{run}")
+}
+
+/// Empty for a node of version 0.5.0.
+pub fn run_of(node: &Node) -> &str {
+    let announcement = node.metadata.annotations.as_ref().and_then(|all| all.get(CHANGED));
+    announcement.and_then(|text| text.split('/').nth(2)).unwrap_or_default()
+}
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

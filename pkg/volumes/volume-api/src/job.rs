@@ -14,6 +14,7 @@ use crate::location::VolumeLocation;
 use crate::retention::Retention;
 pub use crate::stamp::ClaimName;
 use crate::stamp::DataStamp;
+use crate::timeline::{Timeline, TimelinePoint};
 
 /// The kubelet's path for jobs, and the protocol to which a request there upgrades.
 pub const PATH: &str = "/volumeJobs";
@@ -174,6 +175,8 @@ pub struct VolumeToSave {
     pub description: String,
     /// The job fails if the directory was created at another time.
     pub born: Option<Timestamp>,
+    /// A backup or a standby copy fails if the directory lacks this point.
+    pub reached: Option<TimelinePoint>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -213,10 +216,21 @@ pub struct JobOutcome {
     pub bytes: Vec<u64>,
     /// When the directory of each saved volume was created.
     pub born: Vec<Option<Timestamp>>,
+    /// The point of each saved volume's copy.
+    pub points: Vec<Option<TimelinePoint>>,
+    /// The timeline of the directory that a move has set aside and saved.
+    pub timeline: Timeline,
     /// The ID of each saved volume's snapshot file.
     pub files: Vec<String>,
     /// Damage that the job has found, and failures that do not affect its copy.
     pub warnings: Vec<String>,
+}
+
+impl JobOutcome {
+    /// The point of the volume with this index in the task.
+    pub fn point(&self, index: usize) -> Option<&TimelinePoint> {
+        self.points.get(index)?.as_ref()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

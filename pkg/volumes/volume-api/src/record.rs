@@ -15,6 +15,7 @@ use crate::job::Progress;
 use crate::location::VolumeLocation;
 use crate::operation::{Operation, OperationOutcome};
 use crate::stamp::DataVersion;
+use crate::timeline::{NewerData, TimelinePoint};
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -69,6 +70,18 @@ pub struct VolumeRecord {
     /// The result of the last comparison with the disks.
     #[serde(skip_serializing_if = "is_default")]
     pub fault: Option<DataFault>,
+    /// The point of the last complete copy, or else of a copy that the directory lacks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reached: Option<TimelinePoint>,
+    /// The directory has gone back. The fault is then `Missing`, so that version 0.5.0 neither mounts nor copies it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub newer_data: Option<NewerData>,
+    /// The counter of the standby copy that a person has had in view when deciding about a directory that went back.
+    #[serde(skip_serializing_if = "is_default")]
+    pub considered_copy: Option<CopyCounter>,
+    /// The run of the node's kubelet in which the directory was compared with its copies: see [`crate::inventory::run_of`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub compared_in: String,
     /// These nodes have not reported since the store was restored, and may have newer data.
     #[serde(skip_serializing_if = "is_default")]
     pub unheard: BTreeSet<String>,
@@ -123,9 +136,23 @@ impl VolumeRecord {
         self.standby.succeed(attempted, copy);
     }
 
+    /// Whether the claim shows that a person has to choose.
+    pub fn has_two_versions(&self) -> bool {
+        self.newer_data.is_some() || matches!(self.fault, Some(DataFault::Doubled(_)))
+    }
+
+    /// Takes the point of a complete copy. A backup may end after a standby copy that it has preceded.
+    pub fn note_point(&mut self, point: Option<&TimelinePoint>) {
+        let Some(point) = point.filter(|_| self.newer_data.is_none()) else { return };
+        if self.reached.as_ref().is_none_or(|last| last.version != point.version || last.position < point.position) {
+            self.reached = Some(point.clone());
+        }
+    }
+
     /// Drops the facts about a directory that is no longer the volume.
     pub fn forget_directory(&mut self) {
         self.loss = None;
+        self.newer_data = None;
         self.directory_born = None;
         self.standby = CopyState::default();
     }
@@ -221,4 +248,7 @@ pub struct BackupDescription {
     /// See [`VolumeRecord::directory_born`].
     #[serde(default)]
     pub born: Option<Timestamp>,
+    /// The node adds it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<TimelinePoint>,
 }

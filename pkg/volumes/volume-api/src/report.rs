@@ -1,6 +1,7 @@
 //! What users learn about a volume's copies: the conditions of its claim, and the problems in `coracle status`.
 
 use apimachinery::duration::human_duration;
+use apimachinery::stored_time::is_in_future;
 use apimachinery::time::format;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaimCondition;
@@ -20,6 +21,15 @@ pub const CONDITIONS: [&str; 3] = [BACKED_UP, STANDBY_COPY, WRITES_LOST];
 /// Such as `4m10s`.
 pub fn age(time: Timestamp, now: Timestamp) -> String {
     human_duration(now.duration_since(time).as_secs().max(0))
+}
+
+/// Such as `4m10s old`.
+pub fn describe_age(time: Timestamp, now: Timestamp) -> String {
+    if is_in_future(time, now) {
+        "of unknown age, because a clock was wrong".to_owned()
+    } else {
+        format!("{} old", age(time, now))
+    }
 }
 
 fn describe(what: &str, copy: &CompleteCopy) -> String {
@@ -85,14 +95,15 @@ fn backup_problem(volume: &LocalVolume, now: Timestamp) -> Option<String> {
         return Some(format!("it is without a backup; {advice}"));
     }
 
-    let age = age(state.last_time(now)?, now);
-    (now > state.overdue_at?).then(|| format!("its backup is overdue, and the last one is {age} old; {advice}"))
+    let age = describe_age(state.last_time(now)?, now);
+    (now > state.overdue_at?).then(|| format!("its backup is overdue, and the last one is {age}; {advice}"))
 }
 
-/// From this time on, the last standby copy is too old.
+/// From this time on, the last standby copy is too old. A copy that is as far in the future counts as too old already.
 fn standby_overdue_at(volume: &LocalVolume, now: Timestamp) -> Option<Timestamp> {
     let time = volume.record.standby.last_time(now)?;
-    time.checked_add(volume.standby_settings()?.ok()?.age_max()).ok()
+    let age_max = volume.standby_settings()?.ok()?.age_max();
+    if time > now.checked_add(age_max).ok()? { Some(Timestamp::MIN) } else { time.checked_add(age_max).ok() }
 }
 
 /// The next time at which the [`conditions`] change although the record does not.
@@ -141,6 +152,11 @@ pub fn problems(volume: &LocalVolume, now: Timestamp) -> Vec<String> {
         return Vec::from_iter(last_backup_problem(volume));
     }
     let record = &volume.record;
+    if let Some(text) = data_report::went_back(&[volume]) {
+        // Its copies fail or grow old only for that reason.
+        return vec![text];
+    }
+
     let mut problems = data_report::problems(volume);
     problems.extend(backup_problem(volume, now));
     problems
@@ -148,7 +164,7 @@ pub fn problems(volume: &LocalVolume, now: Timestamp) -> Vec<String> {
     if let Some(time) = record.standby.last_time(now)
         && standby_overdue_at(volume, now).is_some_and(|limit| now > limit)
     {
-        problems.push(format!("its standby copy is {} old", age(time, now)));
+        problems.push(format!("its standby copy is {}", describe_age(time, now)));
     }
     if record.writes_lost.is_some() {
         let claim = &volume.claim;
@@ -203,6 +219,15 @@ mod tests {
             assert!(problems(&volume, at(200)).is_empty());
             assert_eq!(problems(&volume, at(300)), ["claim shop/db: its standby copy is 5m old"]);
         }
+    }
+
+    #[test]
+    fn a_copy_from_the_future_hides_no_alarm() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut volume = example("db", Some(r#"{"standbyInterval": "1m"}"#));
+        volume.record.standby.succeed(at(9000), CompleteCopy { time: at(9001), ..CompleteCopy::default() });
+        assert_eq!(conditions(&volume, at(0))[0].reason.as_deref(), Some("Overdue"));
+        assert!(problems(&volume, at(1))[0].contains("its standby copy is of unknown age"));
     }
 
     #[test]

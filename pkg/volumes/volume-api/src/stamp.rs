@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::counter::CopyCounter;
+use crate::record::is_default;
+use crate::timeline::{Timeline, TimelinePoint};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimName {
@@ -52,6 +54,16 @@ impl DataVersion {
         self.covers(other) && other.epoch >= self.since
     }
 
+    /// Whether this cluster has had this version or one that it covers.
+    pub fn has_known(&self, cluster: &str) -> bool {
+        self.cluster == cluster || self.earlier.contains_key(cluster)
+    }
+
+    /// Whether an operation has led from `other` to this version.
+    pub fn has_replaced(&self, other: &Self) -> bool {
+        self.covers(other) && self.epoch > other.epoch
+    }
+
     /// Whether both name the same data: at most a restore of the store lies between them.
     pub fn is_same_data(&self, other: &Self) -> bool {
         self.epoch == other.epoch && (self.covers(other) || other.covers(self))
@@ -73,6 +85,58 @@ pub struct DataStamp {
     /// Only a standby copy has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counter: Option<CopyCounter>,
+    /// Only a standby copy has one, unless one of its two nodes runs version 0.5.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub point: Option<TimelinePoint>,
+    /// The node keeps this itself, also when the directory gets another stamp. A move takes it along.
+    #[serde(skip_serializing_if = "is_default")]
+    pub timeline: Timeline,
+    /// The verdict that the directory has gone back: a copy that it lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missed: Option<TimelinePoint>,
+}
+
+impl DataStamp {
+    /// Whether the copy with this point may have writes that this data lacks, although no decision has passed it over.
+    pub fn lacks(&self, point: &TimelinePoint) -> bool {
+        if let Some(own) = &self.point {
+            let is_later = self.version.is_same_data(&point.version) && own.position < point.position;
+            return is_later || point.version.has_replaced(&self.version);
+        }
+
+        let descends = point.version.covers(self.timeline.first.as_ref().unwrap_or(&self.version));
+        let is_passed_over = self.version.covers(&point.version) && !self.version.continues(&point.version);
+        descends && !is_passed_over && !self.timeline.contains(point.position)
+    }
+
+    /// The timeline for a later stamp of this data.
+    pub fn handed_on(&self) -> Timeline {
+        let mut timeline = self.timeline.clone();
+        // A directory that was made from a standby copy does not know the copies of its original.
+        if self.counter.is_none() {
+            timeline.first.get_or_insert_with(|| self.version.clone());
+        }
+        timeline
+    }
+
+    /// This stamp for a directory that has had `earlier`. Only a stamp of the same epoch lifts the verdict. After a person's
+    /// decision it no longer counts, because the version does not continue the missed copy.
+    #[must_use]
+    pub fn following(&self, earlier: &Self) -> Self {
+        let verdict = earlier.missed.clone().filter(|_| earlier.version.epoch != self.version.epoch);
+        Self { timeline: earlier.handed_on(), missed: self.missed.clone().or(verdict), ..self.clone() }
+    }
+
+    /// The point which proves that the directory has gone back. `known` are the points of its copies.
+    pub fn missed_point<'a>(&'a self, known: impl IntoIterator<Item = &'a TimelinePoint>) -> Option<&'a TimelinePoint> {
+        known.into_iter().chain(&self.missed).find(|point| self.lacks(point))
+    }
+
+    /// The stamp as version 0.5.0 reads it.
+    #[must_use]
+    pub fn without_timeline(&self) -> Self {
+        Self { point: None, timeline: Timeline::default(), missed: None, ..self.clone() }
+    }
 }
 
 #[cfg(test)]
@@ -92,5 +156,20 @@ mod tests {
 
         let chosen = DataVersion::after([&moved, &promoted], "new", 6);
         assert!([first, promoted, confirmed, moved].iter().all(|version| chosen.covers(version)));
+    }
+
+    #[test]
+    fn a_directory_answers_only_for_the_copies_since_its_timeline_began() {
+        let first = DataVersion::after([], "old", 0);
+        let point = TimelinePoint { version: first.clone(), position: 1 };
+        let restored = DataStamp { version: first.clone(), ..DataStamp::default() };
+        assert!(restored.lacks(&point));
+
+        let confirmed = DataStamp { version: DataVersion::after([&first], "new", 0), ..DataStamp::default() };
+        assert!(confirmed.following(&restored).lacks(&point));
+        assert!(!confirmed.lacks(&point), "version 0.5.0 has written the stamp");
+
+        let chosen = DataVersion { since: 2, ..DataVersion::after([&first], "old", 2) };
+        assert!(!DataStamp { version: chosen, ..DataStamp::default() }.following(&restored).lacks(&point));
     }
 }

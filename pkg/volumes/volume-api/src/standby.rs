@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use apimachinery::duration::parse_go_duration;
 use apimachinery::json;
+use apimachinery::stored_time::is_in_future;
 use jiff::Timestamp;
 
-use crate::counter::is_in_future;
 use crate::record::NodeLoss;
 
 /// Parameters of a StorageClass. Its volumes get them as JSON in the annotation [`failover::storage::STANDBY`].

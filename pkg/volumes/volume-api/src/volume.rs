@@ -241,7 +241,14 @@ impl LocalVolume {
     pub fn stamp(&self, version: DataVersion) -> DataStamp {
         let writes_lost = self.record.writes_lost.clone();
         let restored = self.record.restored.clone();
-        DataStamp { volume: self.name.clone(), claim: self.claim_name(), version, writes_lost, restored, counter: None }
+        DataStamp {
+            volume: self.name.clone(),
+            claim: self.claim_name(),
+            version,
+            writes_lost,
+            restored,
+            ..DataStamp::default()
+        }
     }
 
     /// The name of the VolumeOperation that has reserved the volume.
@@ -281,6 +288,12 @@ impl LocalVolume {
         self.record.version.as_ref().is_none_or(|version| version.cluster == cluster)
     }
 
+    /// Whether the volume has copies, and has not been compared with them in this run of its node's kubelet.
+    pub fn awaits_comparison(&self, run: &str) -> bool {
+        let has_copies = self.record.backup.is_expected || self.standby_settings().is_some();
+        has_copies && !self.is_hand_written() && self.record.compared_in != run
+    }
+
     /// The volume as it is sent to another node.
     pub fn to_send(&self) -> VolumeToSave {
         VolumeToSave {
@@ -290,6 +303,7 @@ impl LocalVolume {
             password: Password::of_nodes(),
             description: String::new(),
             born: self.expected_birth(),
+            reached: self.record.reached.clone(),
         }
     }
 

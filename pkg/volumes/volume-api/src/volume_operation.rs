@@ -13,6 +13,7 @@ use crate::counter::CopyCounter;
 use crate::job::Progress;
 use crate::record::is_default;
 use crate::stamp::DataVersion;
+use crate::timeline::Timeline;
 
 pub const DEFINITION: &str = include_str!("volume_operation.yaml");
 /// Keeps an operation that is deleted until it is rolled back.
@@ -295,6 +296,9 @@ pub struct ClaimState {
     pub restored: Option<String>,
     /// Damaged backups that the plan has skipped, or the files that a salvage has left out.
     pub warnings: Vec<String>,
+    /// The timeline that a move takes along.
+    #[serde(skip_serializing_if = "is_default")]
+    pub timeline: Timeline,
 }
 
 /// The origin of the data that a claim has after an operation.

@@ -21,6 +21,8 @@ pub enum Error {
         namespace = .1.namespace, name = .1.name
     )]
     AnotherDirectory(PathBuf, ClaimName),
+    #[error("{0:?} has gone back to older data than its copies have; see `coracle status`")]
+    WentBack(PathBuf),
     #[error("{0:?} changed while it was read")]
     Changed(PathBuf),
     #[error("the pods would have been frozen for more than {} s; they change too much data or have too many files", .0.as_secs())]

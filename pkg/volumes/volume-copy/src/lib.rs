@@ -32,6 +32,7 @@ mod stamps;
 mod switch;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod trees;
 mod unpack;
 mod upkeep;

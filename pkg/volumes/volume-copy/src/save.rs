@@ -27,6 +27,7 @@ use crate::meter::Meter;
 use crate::repository::{ALLOCATED, VolumeRepository};
 use crate::share::CheckedShare;
 use crate::staging::Stage;
+use crate::timeline;
 use crate::upkeep::checked_tag;
 use crate::walk::SourceTree;
 
@@ -93,8 +94,11 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
         let repository = VolumeRepository::open_or_create(files, &volume.repository, &volume.password, &context.meter)?;
         let mut check = MendReport::default();
         if let Some(policy) = &policy {
+            timeline::require_newest(volume, &timeline::points_of_backups(&repository, policy)?)?;
             check = repository.check(policy.reads_all, &context.meter)?;
             repository.ensure_key_file(&volume.password)?;
+        } else if task.purpose == SavePurpose::Standby {
+            timeline::require_newest(volume, &[])?;
         } else if task.purpose == (SavePurpose::Move { set_aside: None }) {
             // A move builds on the standby copy, whose files it hashes anyway. So it needs only intact trees.
             check = mend(repository.raw(), CheckedShare::NOTHING, &context.meter)?;
@@ -124,6 +128,9 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
     // The checks may take long. Dropping the stage tries again.
     let _ = stage.clear();
 
+    if let SavePurpose::Move { set_aside: Some(id) } = &task.purpose {
+        outcome.timeline = timeline::handed_on(first, id);
+    }
     let Some(policy) = policy else { return Ok(outcome) };
     for volume in volumes {
         let ClaimName { namespace, name } = &volume.volume.claim;
@@ -205,7 +212,12 @@ fn commit(task: &SaveTask, volumes: &[VolumeSave<'_>], instant: SavedInstant, be
         for tag in BackupLabel::read(&volume.volume.description).iter().flat_map(BackupLabel::tags) {
             snapshot.tags.add(tag);
         }
-        snapshot.description = Some(volume.volume.description.clone());
+        // A disk that takes no more writes must still give its copy. Without a point, that copy proves nothing.
+        let is_move = matches!(task.purpose, SavePurpose::Move { .. });
+        let point = if is_move { None } else { timeline::advance(&volume.volume.location, time).unwrap_or_default() };
+        let description = &volume.volume.description;
+        snapshot.description = point.as_ref().and_then(|point| point.attach(description)).or(Some(description.clone()));
+        outcome.points.push(point);
         outcome.bytes.push(snapshot.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed));
         outcome.born.push(volume.tree.born());
         outcome.files.push(volume.repository.commit(snapshot)?);

@@ -202,7 +202,10 @@ pub(crate) fn stamp(location: &VolumeLocation, node: &str, stamp: &DataStamp, cr
         remove_placeholder(location)?;
         create_directory(location)?;
     }
-    live.write(&live.directory, node, Some(stamp), Timestamp::now()).at("write", &live.file)
+
+    let earlier = live.read().at("read", &live.file)?.and_then(|file| file.stamp);
+    let stamp = earlier.map_or_else(|| stamp.clone(), |earlier| stamp.following(&earlier));
+    live.write(&live.directory, node, Some(&stamp), Timestamp::now()).at("write", &live.file)
 }
 
 /// Notes that the node's repository has a complete standby copy of this instant.

@@ -4,6 +4,7 @@ mod blocks;
 mod damage;
 mod hand_written;
 mod room;
+mod timeline;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -129,6 +130,7 @@ impl Nodes {
             password: Password::of_nodes(),
             description: "text".into(),
             born: self.born,
+            reached: None,
         };
         Task::Save(SaveTask { purpose, method: CopyMethod::Frozen, volumes: vec![volume] })
     }

@@ -11,6 +11,7 @@ use volume_api::volume::LocalVolume;
 
 use crate::facts::ClusterFacts;
 use crate::recency::Recency;
+use crate::timelines;
 
 /// The ID of a directory that is set aside begins with the time.
 pub(crate) const ID_FORMAT: &str = "%Y%m%dT%H%M%SZ";
@@ -25,6 +26,8 @@ pub enum DataVerdict {
     Present,
     /// The volume's node has not reported.
     Unknown,
+    /// The volume's node has the newest directory, but that has gone back behind one of its copies.
+    WentBack,
     /// No node that has reported has the newest directory.
     Missing,
     /// This other node has the newest directory.
@@ -35,10 +38,6 @@ pub enum DataVerdict {
 
 pub(crate) fn version_of(held: &HeldData) -> Option<&DataVersion> {
     held.stamp.as_ref().map(|stamp| &stamp.version)
-}
-
-fn has_replaced(newer: &DataVersion, older: &DataVersion) -> bool {
-    newer.covers(older) && newer.epoch > older.epoch
 }
 
 /// The directory that has the volume's path on a node.
@@ -90,7 +89,7 @@ pub fn known_version<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Op
 pub(crate) fn is_outdated(facts: &ClusterFacts, volume: &LocalVolume, node: &str, held: &HeldData) -> bool {
     let known = known_version(facts, volume);
     match (version_of(held), known) {
-        (Some(version), Some(known)) => is_undone(volume, held) || has_replaced(known, version),
+        (Some(version), Some(known)) => is_undone(volume, held) || known.has_replaced(version),
         _ if node == volume.node => is_undone(volume, held) || held.is_empty && known.is_some(),
         _ => {
             let is_listed = volume.record.old_directories.iter().any(|old| old.node == node && !old.is_set_aside);
@@ -123,7 +122,9 @@ pub fn verdict(facts: &ClusterFacts, volume: &LocalVolume) -> DataVerdict {
         _ if !rivals.is_empty() => {}
         [] if facts.has_reported(&volume.node) => return DataVerdict::Missing,
         [] => return DataVerdict::Unknown,
-        [(node, held)] if is_known(node, held) && node == volume.node => return DataVerdict::Present,
+        [(node, held)] if is_known(node, held) && node == volume.node => {
+            return timelines::missed_point(facts, volume).map_or(DataVerdict::Present, |_| DataVerdict::WentBack);
+        }
         [(node, held)] if is_known(node, held) && (has_left || !may_have_it) => {
             return DataVerdict::Elsewhere(node.to_owned());
         }
@@ -174,10 +175,21 @@ pub fn standby_copy<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Opt
         false => facts.nodes.contains_key(&copy.node),
     });
     let recorded = recorded.map(|copy| {
-        let recency = Recency { volume: &volume.name, version: None, is_original: false, counter: copy.counter() };
+        let recency = Recency { volume: &volume.name, counter: copy.counter(), ..Recency::default() };
         StandbyCopy { node: &copy.node, time: copy.time, recency }
     });
-    stamped.chain(recorded).max_by(|a, b| a.recency.compare(&b.recency))
+    let is_usable = |copy: &StandbyCopy<'_>| !leaves_partner_behind(facts, volume, copy);
+    stamped.chain(recorded).max_by(|a, b| is_usable(a).cmp(&is_usable(b)).then(a.recency.compare(&b.recency)))
+}
+
+/// Whether a crash has ended the first copy to a new node between two volumes of a pod. The pod can then start only on the
+/// old node.
+fn leaves_partner_behind(facts: &ClusterFacts, volume: &LocalVolume, copy: &StandbyCopy<'_>) -> bool {
+    let is_same =
+        |(node, held): (&str, &HeldData)| node == copy.node && held.role == DataRole::Copy { time: copy.time };
+    let mut partners = facts.volumes.iter().filter(|other| other.shares_standby_with(volume));
+    volume.record.standby.last.as_ref().is_some_and(|last| last.node != copy.node)
+        && partners.any(|partner| !facts.held(&partner.name).any(is_same))
 }
 
 /// The newest instant of which the volume and its partners have a copy. A crash may have left one of them a copy behind;
@@ -243,6 +255,8 @@ pub(crate) fn stranded_copy<'a>(
     })?;
 
     let directories = facts.held(&volume.name).filter(|(_, held)| !matches!(held.role, DataRole::Copy { .. }));
-    let mut versions = directories.filter_map(|(_, held)| version_of(held)).chain([known_version(facts, volume)?]);
-    (!versions.any(|version| version.continues(&stamp.version))).then_some((stamp, time))
+    let mut directories = directories.filter_map(|(_, held)| held.stamp.as_ref());
+    let has_writes =
+        |own: &DataStamp| own.version.continues(&stamp.version) && !stamp.point.iter().any(|it| own.lacks(it));
+    (!known_version(facts, volume)?.continues(&stamp.version) && !directories.any(has_writes)).then_some((stamp, time))
 }

@@ -8,7 +8,7 @@ use failover::suspicion::is_lost;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, VolumeNodeAffinity};
 use volume_api::catalogue::BackupListing;
-use volume_api::inventory::HeldData;
+use volume_api::inventory::{self, HeldData};
 use volume_api::placement::Misfits;
 use volume_api::volume::{LocalVolume, affinity_to, repels_pods};
 use volume_api::volume_operation::VolumeOperation;
@@ -45,6 +45,8 @@ pub struct NodeFacts {
     pub permits: Vec<String>,
     /// The permits date from the machine's present boot.
     pub are_permits_current: bool,
+    /// See [`inventory::run_of`].
+    pub run: String,
     pub report: NodeReport,
 }
 
@@ -88,6 +90,7 @@ impl NodeFacts {
             affinity: affinity_to(node),
             permits: PermitRecord::of(&node.metadata).into_iter().flat_map(|it| it.pods.into_keys()).collect(),
             are_permits_current: PermitRecord::of_this_boot(node).is_some(),
+            run: inventory::run_of(node).to_owned(),
             report,
         }
     }

@@ -16,6 +16,7 @@ use volume_api::volume::LocalVolume;
 
 use crate::facts::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts};
 use crate::hand_written::recognize;
+use crate::timelines;
 
 /// The number of nodes that are asked at a time.
 const PARALLEL_REPORTS: usize = 64;
@@ -73,6 +74,24 @@ pub fn read_objects<'a>(
 
 /// Asks these nodes for the data of the facts' volumes. A node that follows another cluster counts as silent.
 pub fn read_reports<'a>(
+    client: &'a Client,
+    nodes: Vec<String>,
+    with_others: bool,
+    facts: &'a mut ClusterFacts,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        ask_nodes(client, nodes.clone(), with_others, facts).await;
+
+        // A directory may have given a standby copy between its own report and that of the copy's node.
+        let is_behind = |node: &String| {
+            facts.volumes.iter().any(|it| it.node == *node && timelines::missed_point(facts, it).is_some())
+        };
+        let behind = nodes.into_iter().filter(is_behind).collect();
+        ask_nodes(client, behind, with_others, facts).await;
+    })
+}
+
+fn ask_nodes<'a>(
     client: &'a Client,
     nodes: Vec<String>,
     with_others: bool,

@@ -63,6 +63,8 @@ pub enum Refusal {
     NotLost(ObjectKey, String),
     #[error("the data of {0} is missing on {1}; `coracle recover` takes its newest copy")]
     Missing(ObjectKey, String),
+    #[error("the directory of {0} has gone back to older data; `coracle recover` takes the newer data")]
+    WentBack(ObjectKey),
     #[error("{0} has two versions; {remedy}", remedy = choice(.0))]
     Doubled(ObjectKey),
     #[error(

@@ -1,5 +1,6 @@
 //! Asks the nodes what their disks hold now. The records only have the controller's last look.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use volume_api::{data_report, report};
 pub use crate::disks::claim_of;
 use crate::disks::{self, DataVerdict};
 use crate::facts::{ClusterFacts, NodeFacts, NodeReport};
-use crate::{observe, versions};
+use crate::{observe, timelines, versions};
 
 /// For all nodes together. People ask for the status just when a machine has failed.
 const REPORT_PATIENCE: Duration = Duration::from_secs(5);
@@ -105,10 +106,13 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume) -> LocalVolume {
     let mut observed = volume.clone();
     let Some(verdict) = verdict(facts, volume) else { return observed };
     let record = &mut observed.record;
+    timelines::observe(facts, volume, &verdict, record);
     match verdict {
         DataVerdict::Unknown => {}
         DataVerdict::Present => record.fault = None,
-        DataVerdict::Missing | DataVerdict::Elsewhere(_) => record.fault = Some(DataFault::Missing),
+        DataVerdict::Missing | DataVerdict::WentBack | DataVerdict::Elsewhere(_) => {
+            record.fault = Some(DataFault::Missing)
+        }
         DataVerdict::Doubled(nodes) => record.fault = Some(DataFault::Doubled(nodes)),
     }
 
@@ -131,6 +135,20 @@ pub fn problems(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<String> {
     }
     problems.extend(volume.record.old_directories.iter().filter_map(|old| returned_writes(facts, volume, old)));
     problems
+}
+
+/// Takes an [`observed`] volume.
+pub fn has_gone_back(volume: &LocalVolume) -> bool {
+    volume.is_bound() && volume.record.newer_data.is_some()
+}
+
+/// One text for each node whose disk has gone back, however many of these [`observed`] volumes it has.
+pub fn nodes_that_went_back(volumes: &[LocalVolume]) -> Vec<(&str, String)> {
+    let mut by_node = BTreeMap::<&str, Vec<&LocalVolume>>::new();
+    for volume in volumes.iter().filter(|volume| has_gone_back(volume)) {
+        by_node.entry(&volume.node).or_default().push(volume);
+    }
+    by_node.into_iter().filter_map(|(node, volumes)| Some((node, data_report::went_back(&volumes)?))).collect()
 }
 
 /// `None` unless its node has reported the directory.

@@ -7,9 +7,10 @@ use volume_api::catalogue::{BackupEntry, BackupOrigin};
 use volume_api::inventory::{DataRole, HeldData};
 use volume_api::volume::LocalVolume;
 
-use crate::disks::{self, UNDONE, claim_of, common_standby};
+use crate::disks::{self, DataVerdict, UNDONE, claim_of, common_standby};
 use crate::facts::ClusterFacts;
 use crate::recency::Recency;
+use crate::survey;
 
 /// The upkeep sets the directories of a node that has returned aside one by one, within this time.
 const SET_ASIDE_TOGETHER: SignedDuration = SignedDuration::from_mins(1);
@@ -176,9 +177,22 @@ pub fn counterpart<'a>(facts: &'a ClusterFacts, claim: &ObjectKey, of: &ClaimVer
     list(facts, claim).into_iter().rfind(fits)
 }
 
+/// The version that a person means by the choice of this node, unless that is the volume's directory there.
+pub fn meant_by_choice<'a>(facts: &'a ClusterFacts, volume: &LocalVolume, node: &str) -> Option<ClaimVersion<'a>> {
+    match survey::verdict(facts, volume)? {
+        DataVerdict::Present => replaced_on(facts, volume, node),
+        DataVerdict::WentBack if node != volume.node => {
+            let is_copy =
+                |it: &ClaimVersion<'_>| (it.kind, it.node, it.volume) == (VersionKind::Standby, node, &volume.name);
+            list(facts, &volume.claim).into_iter().rfind(is_copy)
+        }
+        _ => None,
+    }
+}
+
 /// The data on this node that a restore or a promotion has replaced. On the volume's own node, only its last operation counts,
 /// and no choice: repeating that must not take it back.
-pub fn replaced_on<'a>(facts: &'a ClusterFacts, volume: &LocalVolume, node: &str) -> Option<ClaimVersion<'a>> {
+fn replaced_on<'a>(facts: &'a ClusterFacts, volume: &LocalVolume, node: &str) -> Option<ClaimVersion<'a>> {
     let known = disks::known_version(facts, volume)?;
     let is_last =
         |id: &str| !volume.record.is_chosen && volume.record.outcome.as_ref().is_some_and(|outcome| outcome.id == id);

@@ -28,6 +28,9 @@ pub(crate) fn from_bucket(error: offsite::Error) -> FileError {
 }
 
 impl BackupPlace {
+    /// The destination in a volume's record if its backups are in a server's directory.
+    pub const DIRECTORY: &str = "directory";
+
     /// The bucket if there is one, and otherwise a directory among the snapshots.
     pub fn new(bucket: Option<VolumeFolder>, snapshots: PathBuf) -> Self {
         bucket.map_or_else(|| Self::Directory(snapshots.join("volumes")), Self::Bucket)

@@ -7,7 +7,7 @@ use config::snapshots::ListFormat;
 use jiff::Timestamp;
 use volume_api::data_report::restore_command;
 use volume_api::record::CopyState;
-use volume_api::report::age;
+use volume_api::report::{age, describe_age};
 use volume_api::volume::LocalVolume;
 use volume_plan::survey::{self, observed};
 use volume_plan::{ClusterFacts, disks};
@@ -108,9 +108,9 @@ impl fmt::Display for VolumeSummary {
         if let Some(oldest) = backups().map(|copy| copy.time).min() {
             writeln!(
                 f,
-                "Volumes with a backup: {}. The oldest of these is {} old.",
+                "Volumes with a backup: {}. The oldest of these is {}.",
                 backups().count(),
-                age(oldest, now)
+                describe_age(oldest, now)
             )?;
         }
         if self.without_backup > 0 {
@@ -119,11 +119,11 @@ impl fmt::Display for VolumeSummary {
         for (row, copy) in self.rows.iter().filter_map(|row| Some((row, row.standby.as_ref()?))) {
             writeln!(
                 f,
-                "The standby copy of {}/{} on {} is {} old.",
+                "The standby copy of {}/{} on {} is {}.",
                 row.namespace,
                 row.claim,
                 copy.node,
-                age(copy.time, now)
+                describe_age(copy.time, now)
             )?;
         }
         for work in &self.under_way {

@@ -11,7 +11,6 @@ use serde_json::json;
 use volume_api::catalogue::BackupListing;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationSpec, OperationStep, VolumeOperation};
-use volume_plan::disks::DataVerdict;
 use volume_plan::{ClusterFacts, Refusal, observe, survey, versions};
 
 use super::cluster::{VolumeCluster, explain};
@@ -78,12 +77,11 @@ pub async fn promote(cluster: &VolumeCluster, claims: &[String], machine_is_off:
     run_on(cluster, claims, spec).await
 }
 
-/// Without two versions, the person means the data that was replaced on that node.
+/// The person may also mean data that is no directory of the volume: see [`versions::meant_by_choice`].
 pub async fn choose(cluster: &VolumeCluster, claim: &str, node: &str) -> anyhow::Result<()> {
     let facts = observe::read(&cluster.client, Some(cluster.namespace())).await.map_err(explain)?;
-    let settled =
-        facts.volume_of(&cluster.key(claim)).filter(|it| survey::verdict(&facts, it) == Some(DataVerdict::Present));
-    if let Some(version) = settled.and_then(|volume| versions::replaced_on(&facts, volume, node)) {
+    let volume = facts.volume_of(&cluster.key(claim));
+    if let Some(version) = volume.and_then(|volume| versions::meant_by_choice(&facts, volume, node)) {
         let spec = OperationSpec {
             node: Some(node.to_owned()),
             alone: false,

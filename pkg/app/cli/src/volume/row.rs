@@ -3,7 +3,7 @@
 use serde::Serialize;
 use volume_api::data_report;
 use volume_api::inventory::HeldData;
-use volume_api::record::{Beginning, CompleteCopy, DataFault, OldDirectory};
+use volume_api::record::{Beginning, CompleteCopy, OldDirectory};
 use volume_api::volume::LocalVolume;
 use volume_plan::ClusterFacts;
 use volume_plan::{survey, versions};
@@ -34,8 +34,8 @@ fn state(facts: &ClusterFacts, volume: &LocalVolume) -> &'static str {
     match &record.fault {
         _ if volume.operation().is_some() || record.operation.is_some() => "busy",
         _ if record.beginning == Beginning::AwaitsRestore => "awaits its backup",
-        Some(DataFault::Missing) => "missing",
-        Some(DataFault::Doubled(_)) => "two versions",
+        _ if record.has_two_versions() => "two versions",
+        Some(_) => "missing",
         None if !volume.is_bound() => "released",
         None if !facts.is_reachable(&volume.node) => "node is lost",
         None if facts.is_silent(&volume.node) => "node does not answer",

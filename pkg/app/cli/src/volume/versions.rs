@@ -1,6 +1,7 @@
 //! Lists the versions of claims, and restores one of them.
 
 use anyhow::{bail, ensure};
+use apimachinery::stored_time::is_in_future;
 use apimachinery::time::format;
 use client::{Client, ObjectKey};
 use config::volumes::BackupPlaceOptions;
@@ -8,7 +9,6 @@ use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
 use volume_api::catalogue::{BackupListing, BackupOrigin};
-use volume_api::counter::is_in_future;
 use volume_api::data_report::restore_command;
 use volume_api::volume_operation::{OperationSpec, VolumeOperation};
 use volume_plan::versions::{self, ClaimVersion, VersionData, VersionKind};

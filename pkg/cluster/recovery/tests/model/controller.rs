@@ -67,6 +67,7 @@ impl World {
             affinity: affinity(name),
             permits: self.store.pod.iter().filter(|pod| pod.node == name).map(|pod| pod.uid.clone()).collect(),
             are_permits_current: true,
+            run: self.machines[name].run.to_string(),
             report,
         }
     }
@@ -112,6 +113,7 @@ impl World {
             }
         }
 
+        self.compare_timelines();
         self.run_kubernetes();
         self.counter != before
     }
@@ -178,6 +180,9 @@ impl World {
                 if status.step == OperationStep::Activating && (object.spec.replace || is_chosen) {
                     self.replaced_until = self.counter;
                 }
+                if status.step == OperationStep::Arriving {
+                    self.note_decision(&status);
+                }
                 if status.step != object.status.step {
                     self.trace(format_args!("  {}: {:?} {}", object.name(), status.step, status.message));
                 }
@@ -214,10 +219,11 @@ impl World {
             );
         }
 
+        self.note_finding(&volume);
         let record = &volume.record;
         self.trace(format_args!(
-            "  {} on {}: {:?} {:?} {:?}",
-            volume.name, volume.node, record.version, record.fault, record.unheard
+            "  {} on {}: {:?} {:?} {:?} {:?}",
+            volume.name, volume.node, record.version, record.fault, record.unheard, record.newer_data
         ));
         self.stored(&mut volume.object.metadata);
         self.store.volumes.push(volume);
@@ -252,6 +258,8 @@ impl World {
             Task::Save(task) => {
                 let SavePurpose::Move { set_aside } = &task.purpose else { panic!("only a move saves") };
                 let writes = self.machine(&job.node).read(&task.volumes[0].location.volume, set_aside.as_deref())?;
+                let timeline = set_aside.as_ref().and_then(|id| self.machines[&job.node].timeline_of(name, id));
+                outcome.timeline = timeline.unwrap_or_default();
                 self.machine(second).repositories.insert((name.clone(), time), writes);
             }
             Task::Unpack(task) => {

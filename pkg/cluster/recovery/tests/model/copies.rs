@@ -77,6 +77,17 @@ impl World {
             return;
         }
 
+        if volumes.iter().any(|volume| self.node_refuses(volume, true)) {
+            for volume in volumes {
+                self.change_volume(&volume.name, |it| {
+                    it.record.backup.fail(begun, "the directory has gone back");
+                    it.record.compared_in.clear();
+                });
+            }
+            return;
+        }
+
+        let mut points = Vec::new();
         let counter = (self.bug != Some(PlantedBug::OrdersByTime)).then(|| self.count_backup(volumes));
         let label = BackupLabel {
             line: self.store.line.clone(),
@@ -88,8 +99,10 @@ impl World {
         for (volume, writes) in volumes.iter().zip(writes) {
             self.trace(format_args!("  backup of {} at {time}, {counter:?}: {writes:?}", volume.name));
             let dated = DatedBackup { time, label: label.clone(), is_damaged: false };
-            let entry = Rc::new(self.entry(volume, volumes, &dated));
-            let backup = Backup { entry, dated, writes, is_damaged: false, key: self.key };
+            let mut entry = self.entry(volume, volumes, &dated);
+            entry.description.point = self.advance_timeline(volume, time);
+            points.push(entry.description.point.clone());
+            let backup = Backup { entry: Rc::new(entry), dated, writes, is_damaged: false, key: self.key };
             self.ever_saved.push(Rc::new(backup.clone()));
             self.backups.push(backup);
             if self.random.random_bool(crashes) {
@@ -98,9 +111,10 @@ impl World {
         }
 
         let key = self.key;
-        for volume in volumes {
+        for (volume, point) in volumes.iter().zip(points) {
             self.guarded(volume, |world| world.check_and_prune(&volume.repository(), time));
             self.change_volume(&volume.name, |it| {
+                it.record.note_point(point.as_ref());
                 it.record.note_backup(begun, CompleteCopy { time, ..Default::default() });
                 it.record.backup.destination = Some(key.to_string());
                 it.record.backup.is_expected = it.is_bound();
@@ -155,6 +169,7 @@ impl World {
         let facts = || ClusterFacts { backups: self.listing(), ..self.facts() };
         let description = BackupDescription {
             born: None,
+            point: None,
             node: volume.node.clone(),
             location: volume.location(),
             volume: volume.object.clone(),
@@ -201,9 +216,9 @@ impl World {
             return;
         }
 
-        if self.machines[&node].is_full {
+        if self.machines[&node].is_full || volumes.iter().any(|volume| self.node_refuses(volume, false)) {
             for volume in &volumes {
-                self.change_volume(&volume.name, |it| it.record.standby.fail(facts.now, "the disk is full"));
+                self.change_volume(&volume.name, |it| it.record.standby.fail(facts.now, "a node refuses"));
             }
             return;
         }
@@ -220,18 +235,23 @@ impl World {
             self.machine(&node).repositories.insert((volume.name.clone(), time), writes.clone());
         }
 
-        for (volume, writes) in volumes.iter().zip(writes) {
+        let points: Vec<_> = volumes.iter().map(|volume| self.advance_timeline(volume, time)).collect();
+        for ((volume, writes), point) in volumes.iter().zip(writes).zip(points.clone()) {
             self.trace(format_args!("  copy of {} on {node}: {writes:?}", volume.name));
-            let stamp = volume.record.version.clone().map(|version| DataStamp { counter, ..volume.stamp(version) });
+            let stamp =
+                volume.record.version.clone().map(|version| DataStamp { counter, point, ..volume.stamp(version) });
             self.guarded(volume, |world| world.machine(&node).unpack(&volume.location(), time, writes, stamp));
             if self.random.random_bool(crashes) {
                 return;
             }
         }
-        for volume in &volumes {
+        for (volume, point) in volumes.iter().zip(points) {
             let with = others(&volumes, volume).map(|other| other.name.clone()).collect();
             let copy = CompleteCopy { time, counter, node: node.clone(), with, ..CompleteCopy::default() };
-            self.change_volume(&volume.name, |volume| volume.record.note_standby(facts.now, copy));
+            self.change_volume(&volume.name, |volume| {
+                volume.record.note_standby(facts.now, copy);
+                volume.record.note_point(point.as_ref());
+            });
         }
     }
 }

@@ -55,6 +55,13 @@ const ALL: &[Step] = &[
         let is_off = std::mem::take(machine).is_off;
         machine.is_off = is_off;
     }),
+    ("image the disks", 3, |world, _| world.take_images()),
+    ("restore a disk", 3, |world, node| world.restore_any_images(&[node], false)),
+    ("restore a disk and the store", 1, |world, node| world.restore_any_images(&[node], true)),
+    ("restore all disks", 1, |world, _| {
+        let with_store = world.random.random_bool(0.5);
+        world.restore_any_images(&NODES, with_store);
+    }),
     ("damage", 1, |world, _| {
         if let Some(backup) = world.backups.choose_mut(&mut world.random) {
             backup.is_damaged = true;
@@ -80,6 +87,7 @@ impl World {
         self.create_claims();
         self.settle();
         self.snapshots.push(Rc::new(self.store.clone()));
+        self.take_images();
 
         for _ in 0..STEPS {
             let (name, _, step) = ALL.choose_weighted(&mut self.random, |step| step.1).unwrap();

@@ -4,7 +4,7 @@ use client::{Cached as _, ObjectKey};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeStatus};
 use serde_json::json;
 use volume_api::copy_rules::wants_backups;
-use volume_api::gate::check_new_mount;
+use volume_api::gate::{check_compared, check_new_mount};
 use volume_api::record::Beginning;
 use volume_api::stamp::DataVersion;
 use volume_api::volume::{BACKUP_CHOICE, LocalVolume, NODE};
@@ -155,8 +155,11 @@ impl World {
 
     fn may_mount(&mut self, volume: &LocalVolume) -> bool {
         let held = self.machine(&volume.node).live(&volume.name).map(|directory| directory.held());
+        // The kubelet's patience ends only if the bucket does not answer.
+        let is_compared = check_compared(volume, held.as_ref(), &self.machines[&volume.node].run.to_string()).is_ok();
         match self.bug {
             Some(PlantedBug::MountsAnything) => held.is_some(),
+            _ if !is_compared && !self.is_bucket_busy => false,
             _ => check_new_mount(volume, held.as_ref(), &volume.node, Some(&self.store.line.id)).is_ok(),
         }
     }

@@ -7,6 +7,7 @@ use volume_api::inventory::{DataRole, HeldData};
 use volume_api::job::{JobError, Task};
 use volume_api::location::VolumeLocation;
 use volume_api::stamp::DataStamp;
+use volume_api::timeline::Timeline;
 
 /// The application only appends, and no two writes are equal. So older data is a prefix of newer data.
 pub type Writes = Vec<u64>;
@@ -39,6 +40,8 @@ pub struct Machine {
     pub skew: i64,
     /// Renames still work.
     pub is_full: bool,
+    /// Changes when the kubelet starts.
+    pub run: u64,
     pub directories: Vec<Directory>,
     /// By volume and instant.
     pub repositories: BTreeMap<(String, Timestamp), Writes>,
@@ -71,6 +74,10 @@ impl Machine {
     pub fn read(&self, volume: &str, id: Option<&str>) -> Result<Writes, JobError> {
         let index = self.find(volume, id).ok_or(JobError::Failed("no directory".into()))?;
         Ok(self.directories[index].writes.clone())
+    }
+
+    pub fn timeline_of(&self, volume: &str, id: &str) -> Option<Timeline> {
+        Some(self.directories[self.find(volume, Some(id))?].stamp.as_ref()?.handed_on())
     }
 
     fn set_aside(&mut self, volume: &str, id: &str, time: Timestamp) {
@@ -120,7 +127,9 @@ impl Machine {
                 }
             }
             Task::Stamp { location, stamp, creates } => match self.live(volume) {
-                Some(directory) => directory.stamp = Some(stamp.clone()),
+                Some(directory) => {
+                    directory.stamp = Some(directory.stamp.as_ref().map_or(stamp.clone(), |it| stamp.following(it)));
+                }
                 None if *creates => self.create(location, Some(stamp.clone()), Vec::new()),
                 None => return Err(JobError::Failed("no directory".into())),
             },

@@ -12,6 +12,8 @@ mod coverage;
 mod history;
 mod kubernetes;
 mod machine;
+mod restored_disk_cases;
+mod restored_disks;
 mod rules;
 mod undo;
 mod version_cases;
@@ -40,7 +42,8 @@ fn no_history_loses_data_silently() {
         let operations = ["VolumeMoved", "VolumeMoveFailed", "VolumePromoted", "VolumeRestored", "VolumeChosen"];
         let findings = ["VolumeMissing", "VolumeHasTwoVersions", "VolumeSetAside", "green", "undo", "hold"];
         let undone = ["backup", "standby", "set-aside", "directory"];
-        for reason in operations.into_iter().chain(findings).chain(undone) {
+        let restored = ["newer standby copy", "newer backup", "only older data"];
+        for reason in operations.into_iter().chain(findings).chain(undone).chain(restored) {
             assert!(seen.contains(reason), "no history has come to {reason}");
         }
     }
@@ -58,6 +61,7 @@ fn each_rule_finds_a_planted_bug() {
         (PlantedBug::OrdersByTime, Rule::GreenIsRecoverable),
         (PlantedBug::OverlooksNewKey, Rule::GreenIsRecoverable),
         (PlantedBug::OverlooksSetAside, Rule::RestoreCanBeUndone),
+        (PlantedBug::KeepsNoTimeline, Rule::NoCopyReplacesNewerData),
     ] {
         let breaks = |seed| World::new(seed, Some(bug)).play().broken.iter().any(|(broken, _)| *broken == rule);
         assert!((1..=1000).any(breaks), "{rule:?} holds in spite of {bug:?}");

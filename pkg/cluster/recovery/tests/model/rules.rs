@@ -8,6 +8,7 @@ use volume_api::report;
 use volume_api::stamp::DataVersion;
 use volume_api::volume::LocalVolume;
 use volume_plan::disks::{self, DataVerdict};
+use volume_plan::timelines;
 
 use crate::machine::{Directory, Writes};
 use crate::world::{PlantedBug, Rule, World};
@@ -24,7 +25,7 @@ impl World {
     }
 
     /// The data of a volume on the disks. A standby copy counts only if the other claim has one of the same instant.
-    fn on_disks<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = &'a Writes> {
+    pub fn on_disks<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = &'a Writes> {
         let is_whole = |own: &&Directory| {
             let all = self.machines.values().flat_map(|machine| &machine.directories);
             !matches!(own.role, DataRole::Copy { .. }) || all.filter(|other| other.role == own.role).count() > 1
@@ -32,7 +33,7 @@ impl World {
         self.directories(volume).filter(is_whole).map(|directory| &directory.writes)
     }
 
-    fn in_bucket<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = &'a Writes> {
+    pub fn in_bucket<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = &'a Writes> {
         self.backups
             .iter()
             .filter(move |it| it.entry.repository.volume == volume && !it.is_damaged)
@@ -46,12 +47,17 @@ impl World {
         let is_current = |writes: &&Writes| self.latest.get(name).is_some_and(|(latest, _)| latest.starts_with(writes));
         let all = self.on_disks(name).chain(self.in_bucket(name).filter(is_current));
         let before: Vec<u64> = all.filter_map(|writes| writes.last().copied()).collect();
+        let newer = self.newer_data(volume);
         let result = work(self);
 
         let remains = |write| {
             self.directories(name).map(|it| &it.writes).chain(self.in_bucket(name)).any(|it| it.contains(write))
         };
-        let gone = before.iter().find(|write| **write > self.replaced_until && !remains(write));
+        let replaced = newer.iter().find(|write| !remains(write)).copied();
+        let gone = before.iter().find(|write| **write > self.replaced_until && !remains(write)).copied();
+        if let (Some(write), false) = (replaced, volume.is_ending()) {
+            self.fail(Rule::NoCopyReplacesNewerData, format!("older data of {name} has replaced the write {write}"));
+        }
         if let (Some(write), false) = (gone, volume.is_ending()) {
             self.fail(Rule::NewestDataStays, format!("{name} has lost its last copy of the write {write}"));
         }
@@ -80,7 +86,9 @@ impl World {
             self.trace(format_args!("  the pod starts on {} with {writes:?}", volume.node));
 
             let (latest, version) = self.latest.get(&volume.name).cloned().unwrap_or_default();
-            if !writes.starts_with(&latest) && !has_notice(volume) && !self.is_traceless(volume, &version) {
+            let is_unknowable =
+                self.is_traceless(volume, &version) || self.hides_restored_disk(volume, &writes, &latest);
+            if !writes.starts_with(&latest) && !has_notice(volume) && !is_unknowable {
                 self.fail(Rule::ClaimTellsOfOlderData, format!("{} has {writes:?} after {latest:?}", volume.name));
             }
 
@@ -104,6 +112,7 @@ impl World {
                 && volume.operation().is_none()
                 && report::problems(volume, facts.now).is_empty()
                 && disks::verdict(&facts, volume) == DataVerdict::Present
+                && !timelines::needs_comparison(&facts, volume)
                 && volume.is_confirmed_by(&facts.cluster)
         };
         self.bound().filter(|volumes| volumes.iter().all(is_green))

@@ -17,6 +17,7 @@ use volume_api::volume_operation::VolumeOperation;
 use volume_plan::PodFacts;
 
 use crate::machine::{Machine, Writes};
+use crate::restored_disks::DiskImages;
 
 pub const NAMESPACE: &str = "shop";
 pub const CLAIMS: [&str; 2] = ["data", "log"];
@@ -25,6 +26,7 @@ pub const NODES: [&str; 3] = ["a", "b", "c"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     NewestDataStays,
+    NoCopyReplacesNewerData,
     ClaimTellsOfOlderData,
     GreenIsRecoverable,
     EveryWorkloadReturnsOrIsNamed,
@@ -45,6 +47,8 @@ pub enum PlantedBug {
     OrdersByTime,
     OverlooksNewKey,
     OverlooksSetAside,
+    /// As in version 0.5.0.
+    KeepsNoTimeline,
 }
 
 /// The contents of a snapshot.
@@ -93,6 +97,11 @@ pub struct World {
     pub controller_started: Timestamp,
     pub snapshots: Vec<Rc<Store>>,
     pub machines: BTreeMap<String, Machine>,
+    pub images: Vec<Rc<DiskImages>>,
+    /// By volume: the writes that a restored disk has taken back, until an operation gives the volume other data.
+    pub taken_back: BTreeMap<String, BTreeSet<u64>>,
+    /// The store has gone back under the cluster's old ID, and has forgotten an operation. Nothing tells it so.
+    pub has_forgotten: bool,
     /// The pod whose process runs, with the names of its volumes.
     pub running: Option<(PodFacts, Vec<String>)>,
     pub backups: Vec<Backup>,
@@ -135,6 +144,9 @@ impl World {
             controller_started: now,
             snapshots: Vec::new(),
             machines: NODES.map(|name| (name.to_owned(), Machine::default())).into(),
+            images: Vec::new(),
+            taken_back: BTreeMap::new(),
+            has_forgotten: false,
             running: None,
             backups: Vec::new(),
             ever_saved: Vec::new(),

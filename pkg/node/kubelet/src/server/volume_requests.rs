@@ -193,7 +193,13 @@ fn remove_held(held: &HeldData, records: &Path) -> Result<Deletion> {
         DataRole::Copy { .. } => location.copies(),
         DataRole::SetAside { id, .. } => location.set_aside(id),
     };
-    if !holdings::list(&location.root, std::slice::from_ref(location), false)?.iter().any(|it| it.held == *held) {
+    // A command of version 0.5.0 sends no timeline back.
+    let plain =
+        |held: &HeldData| HeldData { stamp: held.stamp.as_ref().map(DataStamp::without_timeline), ..held.clone() };
+    if !holdings::list(&location.root, std::slice::from_ref(location), false)?
+        .iter()
+        .any(|it| plain(&it.held) == plain(held))
+    {
         return if path.is_dir() { Err(LocalVolumeError::Changed) } else { Ok(Deletion::Begun(None)) };
     }
 

@@ -17,7 +17,7 @@ use kube::api::{Patch, PatchParams};
 use kubelet_base::failures::in_time;
 use kubelet_base::warn_once;
 use serde_json::json;
-use volume_api::inventory::CHANGED;
+use volume_api::inventory::{CHANGED, announcement};
 use volume_copy::holdings;
 
 use crate::followed_cluster::ClusterError;
@@ -63,7 +63,7 @@ async fn announce(kubelet: &Kubelet, client: &Client, mark: u32) -> Result<(), C
         return Ok(());
     }
 
-    let wanted = format!("{}/{mark:08x}", kubelet.cluster.id().await?.unwrap_or_default());
+    let wanted = announcement(&kubelet.cluster.id().await?.unwrap_or_default(), mark, &kubelet.volume_disks.run);
     if present != Some(&wanted) {
         let nodes: Api<Node> = Api::all(client.clone());
         let patch = Patch::Merge(json!({"metadata": {"annotations": {CHANGED: wanted}}}));

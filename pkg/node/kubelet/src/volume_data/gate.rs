@@ -1,18 +1,22 @@
 //! Lets a pod mount a local volume only if its directory has the data that the cluster expects.
 
 use std::io;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubelet_base::warn_once;
 use kubelet_volumes::volumes::{MountGate, VolumeError};
-use volume_api::gate::{MountRefusal, check_hand_written, check_new_mount, check_presence};
+use volume_api::gate::{MountRefusal, check_compared, check_hand_written, check_new_mount, check_presence};
 use volume_api::inventory::HeldData;
 use volume_api::volume::{self, LocalVolume};
 use volume_copy::holdings;
 
 use crate::followed_cluster::ClusterError;
 use crate::kubelet::Kubelet;
+
+/// After this time from the kubelet's start, pods no longer wait for a controller or a bucket that may be down.
+const COMPARISON_PATIENCE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, thiserror::Error)]
 enum GateError {
@@ -55,7 +59,11 @@ impl PodGate<'_> {
 
         let cluster = self.cluster().await?;
         check_new_mount(&volume, held.as_ref(), &self.kubelet.config.node_name, cluster.as_deref())?;
-        self.kubelet.volume_disks.grown.notify_one();
+        let disks = &self.kubelet.volume_disks;
+        if disks.opened.elapsed() < COMPARISON_PATIENCE {
+            check_compared(&volume, held.as_ref(), &disks.run)?;
+        }
+        disks.grown.notify_one();
         Ok(())
     }
 

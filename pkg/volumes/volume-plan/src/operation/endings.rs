@@ -24,7 +24,7 @@ use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 
 /// How long the original of a move stays.
-const ORIGINAL_KEPT: Duration = Duration::from_secs(24 * 3600);
+pub const ORIGINAL_KEPT: Duration = Duration::from_secs(24 * 3600);
 
 /// A directory that is still to be set aside, and then stays.
 pub fn old_directory(volume: &LocalVolume, node: &str, id: String) -> OldDirectory {
@@ -131,12 +131,17 @@ pub fn record_arrival(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, 
         record.old_directories.push(old);
     }
 
+    if record.newer_data.is_some() {
+        record.considered_copy = record.standby.last.as_ref().and_then(|copy| copy.counter);
+    }
+
     let standby = record.standby.last.take().filter(|copy| plan.source == DataSource::Moved && copy.node != *to);
     record.forget_directory();
     record.standby.last = standby;
     record.version = Some(plan.state.version.clone());
     record.version_time = Some(facts.now);
     record.undone.clear();
+    record.compared_in.clear();
     record.put_back = None;
     record.granted = None;
     record.counter = record.counter.max(plan.state.counter);

@@ -83,7 +83,11 @@ fn copy_version(
 fn standby_stamp(facts: &ClusterFacts, plan: &ClaimPlan, volume: &LocalVolume) -> Option<DataStamp> {
     let copy = common_standby(facts, volume).filter(|copy| Some(copy.time) == plan.source.time())?;
     let version = copy.recency.version.or(crate::disks::known_version(facts, volume))?;
-    Some(DataStamp { counter: Some(copy.recency.counter), ..volume.stamp(version.clone()) })
+    Some(DataStamp {
+        counter: Some(copy.recency.counter),
+        point: copy.recency.point.cloned(),
+        ..volume.stamp(version.clone())
+    })
 }
 
 fn copying(
@@ -153,6 +157,7 @@ fn activating(id: &str, plan: &ClaimPlan, volume: &LocalVolume) -> Vec<PlannedJo
     let stamp = DataStamp {
         writes_lost: plan.state.writes_lost.clone().or_else(|| volume.record.writes_lost.clone()),
         restored: plan.state.restored.clone().or_else(|| volume.record.restored.clone()),
+        timeline: plan.state.timeline.clone(),
         ..volume.stamp(plan.state.version.clone())
     };
     let stamping = |creates| Task::Stamp { location: location.clone(), stamp: stamp.clone(), creates };

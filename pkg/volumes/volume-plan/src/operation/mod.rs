@@ -225,6 +225,7 @@ fn check_again(
 fn has_data(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
     match disks::verdict(facts, volume) {
         DataVerdict::Missing => volume.record.put_back.is_some(),
+        DataVerdict::WentBack => false,
         DataVerdict::Unknown if !facts.is_unsupported(&volume.node) => false,
         DataVerdict::Unknown | DataVerdict::Present => !recovery::is_empty(facts, volume),
         DataVerdict::Elsewhere(_) | DataVerdict::Doubled(_) => true,
@@ -242,7 +243,12 @@ pub fn after_job(status: &OperationStatus, job: &PlannedJob, outcome: &JobOutcom
         let state = &mut plan.state;
         state.jobs_done += 1;
         match &job.task {
-            Task::Save(_) => state.copied = Some(outcome.time),
+            Task::Save(_) => {
+                state.copied = Some(outcome.time);
+                if plan.source == DataSource::Moved {
+                    state.timeline = outcome.timeline.clone();
+                }
+            }
             Task::SetAside { .. } if job.deletes_pods => state.has_set_aside = outcome.found,
             Task::Unpack(task) if task.salvages => {
                 state.warnings =

@@ -18,7 +18,7 @@ use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 use crate::objects::{self, volume_name};
 use crate::resolve::{Refusal, backups, may_touch, recovery, resolve};
-use crate::versions;
+use crate::{timelines, versions};
 
 pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
     let status = OperationStatus { cluster: facts.cluster.clone(), ..operation.status.clone() };
@@ -129,7 +129,12 @@ fn has_later_backup(facts: &ClusterFacts, plan: &ClaimPlan, volume: &LocalVolume
 }
 
 fn keeps_data(facts: &ClusterFacts, plan: &ClaimPlan, volume: &LocalVolume) -> bool {
-    plan.source == DataSource::Moved || matches!(disks::verdict(facts, volume), DataVerdict::Elsewhere(_))
+    // A directory that was made from a standby copy lacks the last writes of its version.
+    let is_original = |node: &str| {
+        disks::directory_on(facts, volume, node).is_some_and(|it| it.stamp.iter().all(|stamp| stamp.counter.is_none()))
+    };
+    plan.source == DataSource::Moved
+        || matches!(&disks::verdict(facts, volume), DataVerdict::Elsewhere(node) if is_original(node))
 }
 
 /// Whether the claim gets other data than its pods last saw, and needs no acknowledgement for that.
@@ -155,6 +160,9 @@ fn next_version(facts: &ClusterFacts, plan: &ClaimPlan, volume: Option<&LocalVol
     if let Some(volume) = volume {
         before.extend(disks::known_version(facts, volume));
         before.extend(&volume.record.undone);
+        // A store that has gone back with its disk has forgotten versions that the backups have.
+        before.extend(volume.record.reached.iter().map(|point| &point.version));
+        before.extend(timelines::backup_points(facts, volume).map(|(_, point)| &point.version));
     }
 
     let mut version = DataVersion::after(before, &facts.cluster, volume.map_or(0, LocalVolume::epoch));
@@ -176,6 +184,12 @@ fn writes_lost(
     let expects_data = volume.record.beginning != Beginning::AwaitsRestore && !recovery::has_opted_out(facts, volume);
     let text = match &plan.source {
         _ if operation.spec.action == OperationAction::Choose || operation.spec.version().is_some() => return None,
+        DataSource::Standby { time } if disks::verdict(facts, volume) == DataVerdict::WentBack => {
+            format!(
+                "Started on {to} from the copy of {}, because the disk of {from} has gone back in time. Any later writes are missing",
+                format(*time)
+            )
+        }
         DataSource::Standby { time } => {
             let lost = volume.record.loss.as_ref().map_or(String::new(), |loss| format!(" at {}", format(loss.since)));
             format!(
@@ -249,8 +263,7 @@ fn prepare_claim(
     if !plan.has_work() || reserved(facts, operation, plan).is_some() {
         return Ok(None);
     }
-    let is_replaced =
-        |version: &DataVersion| plan.state.version.covers(version) && plan.state.version.epoch > version.epoch;
+    let is_replaced = |version: &DataVersion| plan.state.version.has_replaced(version);
     let is_as_planned = volume.epoch() == plan.state.epoch && volume.record.version.iter().all(is_replaced);
     if volume.operation().is_some() || !is_as_planned {
         return Err(changed());

@@ -8,7 +8,6 @@ pub(crate) mod recovery;
 mod target;
 
 use client::ObjectKey;
-use volume_api::record::DataFault;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationSpec};
 
@@ -17,7 +16,7 @@ use crate::disks::{self, DataVerdict, StandbyCopy, common_standby};
 use crate::facts::ClusterFacts;
 use crate::objects::volume_name;
 pub use crate::refusal::Refusal;
-use crate::{hand_written, last_backup};
+use crate::{hand_written, last_backup, timelines};
 
 /// Operations in this namespace may name any released volume, because the namespace of its claim may be gone.
 pub(crate) const SYSTEM_NAMESPACE: &str = "kube-system";
@@ -133,6 +132,7 @@ fn move_group(facts: &ClusterFacts, volumes: &[&LocalVolume], spec: &OperationSp
         plans.push(match settled_verdict(facts, volume)? {
             DataVerdict::Unknown => return Err(Refusal::SourceLost(claim, volume.node.clone())),
             DataVerdict::Missing => return Err(Refusal::Missing(claim, volume.node.clone())),
+            DataVerdict::WentBack => return Err(Refusal::WentBack(claim)),
             DataVerdict::Elsewhere(_) => return Err(Refusal::Unsettled(claim)),
             DataVerdict::Doubled(_) => return Err(Refusal::Doubled(claim)),
             DataVerdict::Present if volume.node == to => unchanged(facts, volume),
@@ -156,6 +156,8 @@ fn promote_group(facts: &ClusterFacts, volumes: &[&LocalVolume]) -> Result<Vec<C
         match settled_verdict(facts, volume)? {
             DataVerdict::Present => {}
             DataVerdict::Missing | DataVerdict::Unknown => is_any_lost = true,
+            DataVerdict::WentBack if timelines::missed_standby(facts, volume).is_some() => is_any_lost = true,
+            DataVerdict::WentBack => return Err(Refusal::WentBack(volume.claim.clone())),
             DataVerdict::Elsewhere(_) => return Err(Refusal::Unsettled(volume.claim.clone())),
             DataVerdict::Doubled(_) => return Err(Refusal::Doubled(volume.claim.clone())),
         }
@@ -195,15 +197,19 @@ fn choose_group(
         let mut plan = plan_for(facts, volume, DataSource::Directory, node);
         let has_directory = disks::directory_on(facts, volume, node).is_some();
         // A person decides only between versions that the claim has shown.
-        let is_shown = matches!(volume.record.fault, Some(DataFault::Doubled(_)));
+        let is_shown = volume.record.has_two_versions();
         if !(spec.claims.contains(&plan.claim) || is_shown && has_directory) {
             continue;
         }
 
         plan.source = match settled_verdict(facts, volume)? {
             DataVerdict::Elsewhere(newest) if newest == node => DataSource::Directory,
-            DataVerdict::Doubled(_) if !is_shown => return Err(Refusal::Unsettled(volume.claim.clone())),
-            DataVerdict::Doubled(_) | DataVerdict::Missing if has_directory => DataSource::Directory,
+            DataVerdict::Doubled(_) | DataVerdict::WentBack if !is_shown => {
+                return Err(Refusal::Unsettled(volume.claim.clone()));
+            }
+            DataVerdict::Doubled(_) | DataVerdict::WentBack | DataVerdict::Missing if has_directory => {
+                DataSource::Directory
+            }
             DataVerdict::Missing if node == volume.node => DataSource::Empty,
             DataVerdict::Present if node == volume.node => DataSource::Unchanged,
             _ => return Err(Refusal::NoDirectory(volume.claim.clone(), node.to_owned())),

@@ -3,7 +3,6 @@
 //! A directory that returns to its own volume on its own node is renamed, which needs no room. All other versions are copied.
 
 use client::ObjectKey;
-use volume_api::record::DataFault;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{ClaimPlan, CopiedVersion, DataSource, OperationSpec};
 
@@ -86,7 +85,7 @@ fn takes_version(
 ) -> Result<bool, Refusal> {
     let claim = volume.claim.clone();
     let is_live = version.volume == volume.name && version.time.is_none();
-    let is_shown = matches!(volume.record.fault, Some(DataFault::Doubled(_)));
+    let is_shown = volume.record.has_two_versions();
     match settled_verdict(facts, volume)? {
         _ if spec.new_claim.is_some() && !spec.replace && volume.record.version.is_some() => {
             Err(Refusal::NameTaken(claim))
@@ -95,8 +94,8 @@ fn takes_version(
         // The upkeep is about to set that directory aside, to follow the disks, or to show the rival.
         DataVerdict::Present if is_live => Err(Refusal::Unsettled(claim)),
         DataVerdict::Elsewhere(_) => Err(Refusal::Unsettled(claim)),
-        DataVerdict::Doubled(_) if !is_shown => Err(Refusal::Unsettled(claim)),
-        DataVerdict::Doubled(_) => Ok(spec.replace),
+        DataVerdict::Doubled(_) | DataVerdict::WentBack if !is_shown => Err(Refusal::Unsettled(claim)),
+        DataVerdict::Doubled(_) | DataVerdict::WentBack => Ok(spec.replace),
         DataVerdict::Present => Ok(spec.replace || recovery::is_empty(facts, volume)),
         DataVerdict::Unknown if facts.is_lost(&volume.node) && !spec.replace && !spec.machine_is_off => {
             Err(Refusal::MayReturn(claim, volume.node.clone()))

@@ -14,6 +14,7 @@ use super::{Refusal, backups, common_standby, nodes, settled_verdict};
 use crate::disks::{self, DataVerdict, StandbyCopy};
 use crate::facts::ClusterFacts;
 use crate::recency::Recency;
+use crate::timelines;
 
 /// The options of one claim.
 struct ClaimOptions<'a> {
@@ -148,7 +149,13 @@ fn options_of<'a>(
                 DataVerdict::Elsewhere(_) if spec.replace => return Err(Refusal::Unsettled(key)),
                 DataVerdict::Elsewhere(node) => (plan.source, plan.node) = (DataSource::Directory, node),
                 DataVerdict::Present => plan.source = replacement(facts, volume, original, spec)?,
-                DataVerdict::Missing | DataVerdict::Unknown => {
+                DataVerdict::WentBack
+                    if spec.action == OperationAction::Recover && spec.time.is_none() && spec.from_volume.is_none() =>
+                {
+                    (plan.source, local) = catch_up(facts, volume, original, spec)?;
+                }
+                DataVerdict::WentBack if !spec.replace => return Err(Refusal::WentBack(key)),
+                DataVerdict::Missing | DataVerdict::Unknown | DataVerdict::WentBack => {
                     target::refuse_forgotten(facts, volume, spec)?;
                     (plan.source, local) = refill(facts, volume, original, spec)?
                 }
@@ -245,6 +252,34 @@ fn is_later_than(volume: &LocalVolume, copy: &StandbyCopy<'_>, backup: &BackupEn
     let last = volume.record.backup.last.as_ref().filter(|last| last.time == backup.time);
     let is_overtaken = last.is_some_and(|last| last.counter >= Some(copy.recency.counter)) && copy.time < backup.time;
     copy.recency.compare(&Recency::of_backup(backup)).is_gt() && !is_overtaken
+}
+
+/// The sources for a directory that has gone back, as [`ClaimOptions`] has them. Only the copies that it lacks count.
+fn catch_up<'a>(
+    facts: &'a ClusterFacts,
+    volume: &'a LocalVolume,
+    original: &ObjectKey,
+    spec: &OperationSpec,
+) -> Result<(DataSource, Vec<LocalSource<'a>>), Refusal> {
+    let claim = volume.claim.clone();
+    let backup = timelines::missed_backup(facts, volume);
+    let missed = timelines::missed_standby(facts, volume);
+    // The partners of the volume may have only the instant before.
+    let common = common_standby(facts, volume).filter(|common| missed.is_some_and(|copy| copy.node == common.node));
+    let standby = common.or(missed).filter(|copy| backup.is_none_or(|backup| is_later_than(volume, copy, backup)));
+    let local = Vec::from_iter(standby.map(|StandbyCopy { node, time, recency }| LocalSource {
+        node,
+        source: DataSource::Standby { time },
+        recency,
+    }));
+
+    match (backup, timelines::silent_holder(facts, volume)) {
+        (_, Some(node)) if missed.is_none() && !spec.replace => Err(Refusal::CopyOutOfReach(claim, node.to_owned())),
+        (Some(backup), _) => Ok((source_of(backup), local)),
+        (None, _) if missed.is_some() => Ok((DataSource::Empty, local)),
+        // Either the backups cannot be read, or the upkeep is about to go on with the directory.
+        (None, _) => backups::choose(facts, original, spec).and(Err(Refusal::Unsettled(claim))),
+    }
 }
 
 /// The sources for a volume whose directory is missing or out of reach, as [`ClaimOptions`] has them.

@@ -4,7 +4,7 @@ use volume_api::data_report::list_command;
 use volume_api::inventory::DataRole;
 use volume_api::job::{Task, UnpackTask};
 use volume_api::record::OldDirectory;
-use volume_api::stamp::DataVersion;
+use volume_api::stamp::{DataStamp, DataVersion};
 use volume_api::volume::LocalVolume;
 
 use crate::disks::{self, DataVerdict, ID_FORMAT};
@@ -85,14 +85,18 @@ fn stamp(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -> O
     if record.version.is_none() {
         replaced.extend(facts.held(&volume.name).filter_map(|(_, held)| disks::version_of(held)));
     }
+    // A person has put the directory there. It begins a timeline, so it must not answer for the copies of its predecessor.
+    let stamped = disks::directory_on(facts, volume, &volume.node)?.stamp.as_ref();
+    if stamped.is_none() {
+        replaced.extend(&record.version);
+    }
     let own = record.version.as_ref().map_or(volume.epoch(), |version| version.epoch);
     let epoch = replaced.iter().map(|version| version.epoch.saturating_add(1)).fold(own, u64::max);
     let since = record.version.as_ref().map_or(epoch, |version| version.since);
     let version = DataVersion::after(replaced.into_iter().chain(&record.version), &facts.cluster, epoch);
     let stamp = volume.stamp(DataVersion { since, ..version });
 
-    let is_stamped = disks::directory_on(facts, volume, &volume.node)?.stamp.as_ref() == Some(&stamp);
-    if is_stamped && record.undone.is_empty() {
+    if stamped.map(DataStamp::without_timeline).as_ref() == Some(&stamp) && record.undone.is_empty() {
         return None;
     }
     let done = Effect::change(volume, |volume| {

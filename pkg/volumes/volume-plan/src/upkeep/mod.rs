@@ -5,6 +5,7 @@ mod chores;
 mod record;
 mod requests;
 mod standby;
+mod went_back;
 
 use std::time::Duration;
 
@@ -52,6 +53,13 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
     if observed != *volume {
         let events = record::events(volume, &observed, &verdict);
         return [vec![Effect::WriteVolume(Box::new(observed))], events].concat();
+    }
+
+    if verdict == DataVerdict::WentBack && !volume.is_ending() && volume.record.put_back.is_none() {
+        let steps = went_back::next(facts, volume);
+        if !steps.is_empty() {
+            return [effects, steps].concat();
+        }
     }
 
     effects.extend(automatic::next(facts, volume, &verdict));

@@ -1,7 +1,7 @@
 //! The changes of a volume's record that follow from the facts alone.
 
+use apimachinery::stored_time::is_in_future;
 use apimachinery::validation::is_dns1123_subdomain;
-use volume_api::counter::is_in_future;
 use volume_api::data_report;
 use volume_api::inventory::DataRole;
 use volume_api::record::{Beginning, CompleteCopy, CopyState, DataFault, NodeLoss, OldDirectory, VolumeRecord};
@@ -10,7 +10,8 @@ use volume_api::volume::LocalVolume;
 use crate::disks::{self, DataVerdict, StandbyCopy};
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;
-use crate::operation::endings::{old_directory, release};
+use crate::operation::endings::{ORIGINAL_KEPT, old_directory, release};
+use crate::timelines;
 
 pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -> LocalVolume {
     let mut observed = volume.clone();
@@ -23,10 +24,13 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdic
         DataVerdict::Unknown if facts.is_unsupported(&volume.node) => (record.version, record.fault) = (None, None),
         DataVerdict::Unknown => drop(record.fault.take_if(|fault| *fault != DataFault::Missing)),
         DataVerdict::Missing if record.put_back.is_some() || record.beginning == Beginning::AwaitsRestore => {}
-        DataVerdict::Missing | DataVerdict::Elsewhere(_) => record.fault = Some(DataFault::Missing),
+        DataVerdict::Missing | DataVerdict::WentBack | DataVerdict::Elsewhere(_) => {
+            record.fault = Some(DataFault::Missing)
+        }
         DataVerdict::Doubled(nodes) => record.fault = Some(DataFault::Doubled(nodes.clone())),
         DataVerdict::Present => record.fault = None,
     }
+    timelines::observe(facts, volume, verdict, record);
     if record.beginning == Beginning::AwaitsRestore && record.version.is_some() {
         record.beginning = Beginning::Settled;
     }
@@ -77,6 +81,10 @@ fn observe_standby(facts: &ClusterFacts, volume: &LocalVolume, record: &mut Volu
     match (disks::standby_copy(facts, volume), record.standby.last.take()) {
         (Some(StandbyCopy { node, time, recency }), last) => {
             let counter = Some(recency.counter);
+            // The copy's node has gone back. The next copy is due at once, and a promotion has to see the true age.
+            if last.as_ref().is_some_and(|last| last.counter() > recency.counter) {
+                record.standby.attempted = None;
+            }
             record.counter = record.counter.max(counter);
             record.standby.last =
                 Some(CompleteCopy { node: node.to_owned(), time, counter, ..last.unwrap_or_default() });
@@ -129,7 +137,10 @@ fn observe_old_directories(facts: &ClusterFacts, volume: &LocalVolume, record: &
                 .is_some_and(|held| disks::is_outdated(facts, volume, node, held))
     };
 
+    // A clock that was fast must not keep the original of a move.
+    let latest = facts.now.checked_add(ORIGINAL_KEPT).unwrap_or(facts.now);
     record.old_directories.retain_mut(|old| {
+        old.remove_at = old.remove_at.map(|time| if is_in_future(time, latest) { latest } else { time });
         if !facts.has_reported(&old.node) {
             return true;
         }
@@ -145,7 +156,9 @@ fn observe_old_directories(facts: &ClusterFacts, volume: &LocalVolume, record: &
             let end = if disks::is_undone(volume, held) { disks::UNDONE } else { "" };
             let id = format!("{}{}{}{end}", facts.now.strftime(disks::ID_FORMAT), disks::RETURNED, version.epoch);
             let is_continued = disks::known_version(facts, volume).is_some_and(|known| known.continues(version));
-            let was_passed_over = !is_continued && end.is_empty() && !held.is_empty && record.writes_lost.is_none();
+            let counter = held.stamp.as_ref().and_then(|stamp| stamp.counter);
+            let is_told = record.writes_lost.is_some() || counter.is_some() && counter == record.considered_copy;
+            let was_passed_over = !is_continued && end.is_empty() && !held.is_empty && !is_told;
             record.old_directories.push(OldDirectory { was_passed_over, ..old_directory(volume, node, id) });
         }
     }

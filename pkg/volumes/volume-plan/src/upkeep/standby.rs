@@ -24,6 +24,7 @@ pub fn may_copy(facts: &ClusterFacts, volume: &LocalVolume) -> Result<(), Refusa
 
     match disks::verdict(facts, volume) {
         DataVerdict::Present | DataVerdict::Unknown => Ok(()),
+        DataVerdict::WentBack => Err(Refusal::WentBack(volume.claim.clone())),
         DataVerdict::Doubled(_) => Err(Refusal::Doubled(volume.claim.clone())),
         DataVerdict::Missing | DataVerdict::Elsewhere(_) => {
             Err(Refusal::Missing(volume.claim.clone(), volume.node.clone()))

@@ -56,12 +56,11 @@ impl VolumeCopyController {
             // The pods of a later claim of this name get no freeze and no hooks.
             let name = format!("{}{}", volume.claim.name, if is_last { ", deleted" } else { "" });
             Ok::<_, StepError>(VolumeToSave {
-                location: volume.location(),
                 claim: ClaimName { name, ..volume.claim_name() },
                 repository: volume.repository().to_string(),
                 password: keys::password(&secret, &volume.repository()).map_err(failed)?,
                 description: serde_json::to_string(&description).map_err(Error::from)?,
-                born: volume.expected_birth(),
+                ..volume.to_send()
             })
         };
         let purpose = SavePurpose::Backup { retention: 0, policy: Some(policy.into()) };
@@ -106,12 +105,17 @@ impl VolumeCopyController {
             let record = |record: &mut VolumeRecord| match &outcome {
                 Ok(outcome) => {
                     record.note_backup(begun, group::complete_copy(outcome, method, volumes, index));
+                    record.note_point(outcome.point(index));
                     record.backup.destination = self.destination().map(str::to_owned);
                     record.backup.finished_for = record.backup.destination.clone().filter(|_| then.is_released());
                     record.backup.reads_all &= !volumes.iter().any(|it| it.record.backup.reads_all);
                     record.directory_born = outcome.born.get(index).copied().flatten();
                 }
-                Err(message) => record.backup.fail(now, message),
+                Err(message) => {
+                    record.backup.fail(now, message);
+                    // The node may have met a backup that its directory lacks.
+                    record.compared_in.clear();
+                }
             };
             self.finish_backup(then, open_request(then).or(request), record).await?;
 
@@ -165,6 +169,7 @@ impl VolumeCopyController {
             is_last: volume.is_released(),
             is_fallback: false,
             counter: None,
+            point: None,
             born: volume.record.directory_born,
             node: volume.node.clone(),
             location: volume.location(),

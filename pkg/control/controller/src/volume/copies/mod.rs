@@ -7,6 +7,7 @@
 mod backup;
 mod backup_job;
 mod backup_times;
+mod comparison;
 mod effects;
 mod facts;
 mod group;
@@ -50,6 +51,7 @@ pub const NAME: &str = "volume-copy-controller";
 /// The syncs that run at a time in each queue. Most of their time is waiting for a node.
 const WORKERS: usize = 32;
 const BEGINNING_WORKERS: usize = 2;
+const COMPARISON_WORKERS: usize = 8;
 const DEFINITION_RETRY_FIRST: Duration = Duration::from_secs(1);
 const DEFINITION_RETRY_MAX: Duration = Duration::from_secs(300);
 
@@ -80,6 +82,7 @@ struct CopyQueues {
     /// By volume.
     upkeep: WorkQueue<CompactString>,
     beginnings: WorkQueue<CompactString>,
+    comparisons: WorkQueue<CompactString>,
     operations: WorkQueue<ObjectKey>,
 }
 
@@ -169,6 +172,7 @@ async fn run_workers(
             surveys: WorkQueue::new("volume_survey"),
             upkeep: WorkQueue::new("volume_upkeep"),
             beginnings: WorkQueue::new("volume_beginning"),
+            comparisons: WorkQueue::new("volume_comparison"),
             operations: WorkQueue::new("volume_operation"),
         },
         pods: pods.store(),
@@ -209,12 +213,13 @@ async fn until_needed(context: &ControllerContext, operations: &Informer<VolumeO
 }
 
 fn start_workers(tasks: &mut ControllerTasks, c: &Arc<VolumeCopyController>) {
-    let CopyQueues { standby, surveys, upkeep, beginnings, operations } = &c.queues;
+    let CopyQueues { standby, surveys, upkeep, beginnings, comparisons, operations } = &c.queues;
     backup::start_workers(tasks, c);
     tasks.work_with(NAME, standby, WORKERS, c, |c, node| async move { c.sync_standby(&node).await });
     tasks.work_with(NAME, surveys, WORKERS, c, |c, node| async move { c.sync_survey(&node).await });
     tasks.work_with(NAME, upkeep, WORKERS, c, |c, name| async move { c.sync_upkeep(&name).await });
     tasks.work_with(NAME, beginnings, BEGINNING_WORKERS, c, |c, name| async move { c.sync_beginning(&name).await });
+    tasks.work_with(NAME, comparisons, COMPARISON_WORKERS, c, |c, name| async move { c.sync_comparison(&name).await });
     tasks.work_with(NAME, operations, WORKERS, c, |c, key| async move { c.sync_operation(&key).await });
 }
 

@@ -131,6 +131,7 @@ impl VolumeCopyController {
                 Ok(SentCopy { node, counter, outcome }) => {
                     let copy = group::complete_copy(outcome, CopyMethod::Frozen, volumes, index);
                     volume.record.note_standby(begun, CompleteCopy { node: node.clone(), counter: *counter, ..copy });
+                    volume.record.note_point(outcome.point(index));
                     volume.record.directory_born = outcome.born.get(index).copied().flatten();
                 }
                 Err(message) => volume.record.standby.fail(now, message),
@@ -167,12 +168,13 @@ impl VolumeCopyController {
             volumes: volumes.iter().map(LocalVolume::to_send).collect(),
         };
         let outcome = self.run_job(NodeJob { volumes, node, task: Task::Save(save), files, reports: None }).await?;
-        for volume in volumes {
+        for (index, volume) in volumes.iter().enumerate() {
+            let point = outcome.point(index).cloned();
             let version = if has_stamps { volume.record.version.clone() } else { None };
             let unpack = UnpackTask {
                 location: volume.location(),
                 time: outcome.time,
-                stamp: version.map(|version| DataStamp { counter, ..volume.stamp(version) }),
+                stamp: version.map(|version| DataStamp { counter, point, ..volume.stamp(version) }),
                 ..UnpackTask::default()
             };
             self.run_job(NodeJob { volumes, ..NodeJob::plain(volume, &target, Task::Unpack(unpack)) }).await?;

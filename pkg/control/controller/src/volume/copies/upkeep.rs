@@ -11,7 +11,7 @@ use volume_api::job::JobError;
 use volume_api::record::Beginning;
 use volume_api::volume::{LocalVolume, VolumeError};
 use volume_api::{data_report, report};
-use volume_plan::{ClusterFacts, Effect, upkeep};
+use volume_plan::{ClusterFacts, Effect, timelines, upkeep};
 
 use super::VolumeCopyController;
 use super::jobs::StepError;
@@ -46,6 +46,10 @@ impl VolumeCopyController {
         }
 
         let facts = self.facts_for_upkeep(&volume).await?;
+        if timelines::needs_comparison(&facts, &volume) {
+            self.queues.comparisons.add(name.into());
+        }
+
         // The claim shows a doubt before a stamp lets its pods start. A team's policy that refuses this holds up nothing.
         let shown = match facts.claim_of(&volume) {
             Some(claim) if volume.is_bound() => self.show_conditions(&volume, claim).await,

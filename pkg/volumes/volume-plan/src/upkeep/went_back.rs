@@ -1,0 +1,50 @@
+//! The upkeep of a directory that has gone back. The record has the finding by now.
+
+use volume_api::job::Task;
+use volume_api::stamp::DataStamp;
+use volume_api::timeline::NewerData;
+use volume_api::volume::LocalVolume;
+
+use crate::disks;
+use crate::effect::Effect;
+use crate::facts::ClusterFacts;
+
+/// Empty while the volume waits for a person.
+pub fn next(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
+    let own = disks::directory_on(facts, volume, &volume.node).and_then(|own| own.stamp.as_ref());
+    let (Some(own), Some(newer)) = (own, &volume.record.newer_data) else { return Vec::new() };
+    if *newer == NewerData::default() && volume.is_bound() {
+        return go_on(volume, own);
+    }
+
+    // A pod starts without the comparison if its node boots without a server. Nothing would replace a bare one.
+    let mut pods = facts.pods_of(volume);
+    pods.retain(|pod| pod.node == volume.node && pod.has_started && pod.has_controller && !pod.is_deleting);
+    let mut effects: Vec<_> = pods.into_iter().cloned().map(Effect::DeletePod).collect();
+
+    // A node of version 0.5.0 announces no run, and cannot keep the verdict.
+    if own.missed_point(None).is_none() && facts.nodes.get(&volume.node).is_some_and(|node| !node.run.is_empty()) {
+        effects.push(restamp(volume, DataStamp { missed: volume.record.reached.clone(), ..own.clone() }));
+    }
+    effects
+}
+
+fn restamp(volume: &LocalVolume, stamp: DataStamp) -> Effect {
+    Effect::job(volume, &volume.node, Task::Stamp { location: volume.location(), stamp, creates: false })
+}
+
+/// The older data is all that is left. The verdict leaves the disk first, or it would return to the record.
+fn go_on(volume: &LocalVolume, own: &DataStamp) -> Vec<Effect> {
+    let text = format!(
+        "The disk of {} has gone back in time, and no copy has the later writes. The PVC goes on with the older data",
+        volume.node
+    );
+    let lifted = Effect::change(volume, |volume| {
+        let record = &mut volume.record;
+        (record.reached, record.newer_data, record.fault) = (None, None, None);
+        record.restored = Some(text.clone());
+        record.forget_backup();
+    });
+    let unmarked = own.missed.is_some().then(|| restamp(volume, DataStamp { missed: None, ..own.clone() }));
+    unmarked.into_iter().chain([lifted, Effect::warning(volume, "VolumeRestored", text)]).collect()
+}
