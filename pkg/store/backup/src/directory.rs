@@ -8,8 +8,10 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use component_base::durable;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::age;
 use crate::archive::{self, ArchiveError, SnapshotContents, SnapshotHeader};
 use crate::error::Error;
 use crate::saving::SaveHandle;
@@ -32,14 +34,9 @@ pub struct ListedSnapshot {
 }
 
 impl ListedSnapshot {
-    /// The time in its name, if this node saved it as `name`.
-    fn time_as(&self, name: &str, node: &str) -> Option<u64> {
-        self.name.strip_prefix(&format!("{name}-{node}-"))?.parse().ok()
-    }
-
     /// Whether this node saved it as `name`.
     pub fn is_of(&self, name: &str, node: &str) -> bool {
-        self.time_as(name, node).is_some()
+        self.name.strip_prefix(&format!("{name}-{node}-")).is_some_and(|time| time.parse::<u64>().is_ok())
     }
 }
 
@@ -139,7 +136,7 @@ pub fn list(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
             all.extend(look(directory, name)?);
         }
     }
-    all.sort_by(|a, b| (a.header.created, &a.name).cmp(&(b.header.created, &b.name)));
+    age::sort_snapshots(&mut all, Timestamp::now().as_second());
     Ok(all)
 }
 
@@ -176,15 +173,14 @@ pub fn delete(directory: &Path, name: &str) -> Result<(), Error> {
 /// Deletes the oldest snapshots that this node saved as `name` until `keep` are left. Returns the deleted ones.
 pub fn prune(directory: &Path, name: &str, node: &str, keep: usize) -> Result<Vec<String>, Error> {
     check_name(name)?;
-    let mut ours: Vec<(u64, String)> =
-        list(directory)?.iter().filter_map(|listed| Some((listed.time_as(name, node)?, listed.name.clone()))).collect();
-    ours.sort();
+    let listed = list(directory)?.into_iter().filter(|listed| listed.is_of(name, node));
+    let mut ours: Vec<String> = listed.map(|listed| listed.name).collect();
     ours.truncate(ours.len().saturating_sub(keep));
-    for (_, name) in &ours {
+    for name in &ours {
         let path = directory.join(name);
         fs::remove_file(&path).map_err(Error::io(&path))?;
     }
-    Ok(ours.into_iter().map(|(_, name)| name).collect())
+    Ok(ours)
 }
 
 #[cfg(test)]
@@ -242,6 +238,15 @@ mod tests {
         assert_eq!(prune(root.path(), "snapshot", "a", 3).unwrap(), Vec::<String>::new());
         assert_eq!(prune(root.path(), "snapshot", "a", 1).unwrap(), ["snapshot-a-8", "snapshot-a-9"]);
         assert_eq!(names_of(root.path()), ["snapshot-b-1", "x-a-1", "snapshot-a-b-2", "snapshot-a-10"]);
+    }
+
+    #[test]
+    fn snapshots_from_the_future_displace_no_new_one() {
+        let root = tempfile::tempdir().unwrap();
+        for (at, records) in [(90_000_000_000, 1), (90_000_000_060, 2), (7, 3)] {
+            save(root.path(), "x", &SnapshotContents { state: state(records, 10), ..contents("n", at) }).unwrap();
+        }
+        assert_eq!(prune(root.path(), "x", "n", 2).unwrap(), ["x-n-90000000000"]);
     }
 
     #[test]

@@ -11,6 +11,7 @@
 //! It must not know HTTP, flags, or what an object means. Start reading at [`archive`], then [`directory`] and
 //! [`restore`]; [`keeper`] saves the snapshots of a running server, and [`replay`] moves one on to a later moment.
 
+pub mod age;
 pub mod archive;
 pub mod directory;
 pub mod drill;

@@ -2,10 +2,13 @@
 //!
 //! Steps may overlap, as two leaders may have archived the same changes. Each has the last value of every key that it
 //! changed, so it applies to any state within its revisions.
+//!
+//! A step with a time in the future is from a clock that was wrong. It lies somewhere between the steps around it.
 
 use jiff::Timestamp;
 use mvcc::SnapshotBuilder;
 
+use crate::age::is_in_future;
 use crate::archive::Archive;
 use crate::archive::segment::{KeyChange, SegmentStep};
 
@@ -34,6 +37,10 @@ pub struct LogReplay {
     reached: i64,
     /// The times of the earliest step that ends too late.
     next: Option<(i64, i64)>,
+    /// The state at `reached`, if steps from the future have followed.
+    dated: Option<Archive>,
+    /// In Unix seconds. `None` if the wanted time shows that this machine's clock is behind.
+    now: Option<i64>,
 }
 
 /// Rounds up to a whole second, because a restore to that one includes the step.
@@ -44,7 +51,12 @@ fn time(millis: i64) -> Timestamp {
 impl LogReplay {
     pub fn new(archive: Archive, wanted: Option<Timestamp>) -> Self {
         let reached = i64::try_from(archive.header.created).unwrap_or(0).saturating_add(1).saturating_mul(1000);
-        Self { archive, wanted: wanted.map(Timestamp::as_millisecond), reached, next: None }
+        let now = Some(Timestamp::now()).filter(|now| wanted <= Some(*now)).map(Timestamp::as_second);
+        Self { archive, wanted: wanted.map(Timestamp::as_millisecond), reached, next: None, dated: None, now }
+    }
+
+    fn is_misdated(&self, millis: i64) -> bool {
+        self.now.is_some_and(|now| is_in_future(millis / 1000, now))
     }
 
     pub fn revision(&self) -> u64 {
@@ -75,7 +87,7 @@ impl LogReplay {
                 }
                 return Err(MissingHistory::Gap { from: time(self.reached), to: time(step.ended) });
             }
-            if self.wanted.is_some_and(|wanted| step.ended > wanted) {
+            if self.wanted.is_some_and(|wanted| step.ended > wanted) && !self.is_misdated(step.ended) {
                 self.next = self.next.max(Some((step.begun, step.ended)));
                 break;
             }
@@ -96,8 +108,14 @@ impl LogReplay {
         if state.digest().to_string() != step.digest {
             return Err(MissingHistory::Differs(time(step.ended)));
         }
+        if self.is_misdated(step.ended) {
+            self.dated.get_or_insert_with(|| self.archive.clone());
+        } else {
+            self.dated = None;
+            self.reached = if self.is_misdated(self.reached) { step.ended } else { step.ended.max(self.reached) };
+        }
         (self.archive.header.revision, self.archive.header.objects) = (step.to, state.len() as u64);
-        (self.archive.state, self.reached, self.next) = (state, step.ended.max(self.reached), None);
+        (self.archive.state, self.next) = (state, None);
         if let Some(files) = step.files {
             self.archive.files = files;
         }
@@ -105,7 +123,11 @@ impl LogReplay {
     }
 
     /// The state of the wanted moment. Its header has the time of its last change.
-    pub fn finish(self) -> Result<Archive, MissingHistory> {
+    pub fn finish(mut self) -> Result<Archive, MissingHistory> {
+        if let (Some(dated), Some(_)) = (self.dated.take(), self.wanted) {
+            self.archive = dated;
+            self.next = self.next.map(|(_, ended)| (self.reached, ended));
+        }
         match (self.wanted, self.next) {
             (Some(wanted), None) if wanted > self.reached + PRECISION => {
                 return Err(MissingHistory::Ended(time(self.reached)));
@@ -207,6 +229,18 @@ mod tests {
         );
         steps[2].changes.pop();
         assert_eq!(missing(&[&steps], None), Some(MissingHistory::Differs(time(30_000))));
+    }
+
+    #[test]
+    fn a_step_from_the_future_hides_no_later_one() {
+        let (mut steps, states) = history();
+        steps[1].ended = Timestamp::MAX.as_millisecond() / 2;
+        for (second, count) in [(Some(10), 1), (Some(30), 3), (Some(40), 4), (None, 4)] {
+            let found = replay(&states[0], &[&steps], second).unwrap();
+            assert_eq!((found.state.digest(), found.header.created), (states[count].digest(), count as u64 * 10));
+        }
+        let undated = MissingHistory::Undated { from: time(10_000), to: time(30_000) };
+        assert_eq!(replay(&states[0], &[&steps], Some(25)).err(), Some(undated));
     }
 
     #[test]

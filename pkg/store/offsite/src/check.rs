@@ -135,6 +135,7 @@ impl OffsiteTarget {
                 || self.opens(base) != Some(true)
                 || base.header().revision < needed
                 || age(base.header().created.cast_signed()) > age_max
+                || is_in_future(base.header().created.cast_signed())
                 || follow(base, &later, &faults).is_err()
         });
         Ok(finding)
@@ -163,6 +164,11 @@ impl OffsiteTarget {
 /// The time since a Unix time in seconds.
 pub(crate) fn age(time: i64) -> Duration {
     Duration::from_secs(Timestamp::now().as_second().saturating_sub(time).max(0).cast_unsigned())
+}
+
+/// Whether a Unix time in seconds is from a clock that was ahead. It then says nothing about an age.
+pub(crate) fn is_in_future(time: i64) -> bool {
+    backup::age::is_in_future(time, Timestamp::now().as_second())
 }
 
 /// `revision` is the cluster's present one.
@@ -196,7 +202,7 @@ fn follow(
     for ((segment, _), fault) in log.iter().zip(faults) {
         if fault.is_none() && segment.from <= revision && segment.to > revision {
             revision = segment.to;
-            time = time.max(segment.ended / 1000);
+            time = if is_in_future(time) { segment.ended / 1000 } else { time.max(segment.ended / 1000) };
         }
     }
     match log.iter().zip(faults).find(|((segment, _), _)| segment.to > revision) {

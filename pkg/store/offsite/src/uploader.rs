@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::Instant;
 
-use crate::check::BucketFinding;
+use crate::check::{BucketFinding, is_in_future};
 use crate::snapshots::BASE;
 use crate::{BucketSurvey, Error, OffsiteTarget, upload};
 
@@ -254,7 +254,9 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
         let node = self.keeper.node();
         let cluster = self.keeper.storage().cluster_id();
         let mut there = None;
-        for remote in survey.snapshots_of(cluster.unwrap_or(0)).into_iter().filter(|one| one.listed.is_of(name, node)) {
+        let mut scheduled = survey.snapshots_of(cluster.unwrap_or(0));
+        scheduled.retain(|one| one.listed.is_of(name, node) && !is_in_future(one.header().created.cast_signed()));
+        for remote in scheduled {
             if Error::of_object(self.offsite.bucket.verify_snapshot(remote, false).await)?.is_ok() {
                 UPLOADED_AT.set(remote.header().created.cast_signed());
                 there = Some(remote.header());

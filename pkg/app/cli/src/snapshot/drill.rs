@@ -12,6 +12,7 @@ use config::snapshots::{DrillOptions, ListFormat};
 use host::service;
 use offsite::lines::LineId;
 use offsite::moment::DamageReport;
+use recovery::facts::states;
 use serde::Serialize;
 use volume_relay::BackupPlace;
 
@@ -37,8 +38,9 @@ struct DrillReport {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     volumes: Vec<DrilledVolume>,
     coverage: Coverage,
+    /// Names the state with its age.
     #[serde(skip)]
-    age_seconds: u64,
+    state: String,
     /// The bucket was busy or out of reach.
     #[serde(skip)]
     is_unfinished: bool,
@@ -90,6 +92,7 @@ async fn restore_and_check(
 ) -> anyhow::Result<()> {
     let SnapshotSource { path, archive, replaces } = found;
     let header = archive.header.clone();
+    let described = states::describe_time(states::point_of(&archive).time);
     let now = SystemClock.wall().as_secs();
     let keys = pki::KeySet::secret_keys_in(&archive.files, options.secrets_encryption_key_file.as_deref())?;
     // The scratch directory has the cluster's keys, so a signal waits until it is removed.
@@ -118,7 +121,7 @@ async fn restore_and_check(
     report.time = Some(format_time(header.created));
     report.objects = objects;
     report.line = header.cluster.map(LineId);
-    report.age_seconds = now.saturating_sub(header.created);
+    report.state = described;
     if let Some(first) = unreadable.first() {
         bail!(
             "{} objects cannot be decrypted or parsed, such as {first}; if the servers have --secrets-encryption-key-file, give it here too",
@@ -140,9 +143,8 @@ async fn restore_and_check(
 fn print(report: &DrillReport, kept: Option<&Path>) {
     report.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
     report.notes.iter().for_each(|note| eprintln!("note: {note}"));
-    let DrillReport { revision, objects, time: Some(time), .. } = report else { return };
-    let age = jiff::SignedDuration::from_secs(report.age_seconds.cast_signed());
-    let result = format!("{objects} objects at revision {revision}: the state of {time}, {age:#} ago");
+    let DrillReport { revision, objects, time: Some(_), state, .. } = report else { return };
+    let result = format!("{objects} objects at revision {revision}: {state}");
     if report.ok {
         println!("Restored {result}.");
         println!("The store opens, all objects parse, and all Secrets decrypt. A restore would work.");

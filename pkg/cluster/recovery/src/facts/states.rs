@@ -1,6 +1,5 @@
 //! Finds a state from which objects return: in the bucket, or among this machine's snapshots.
 
-use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 
 use apimachinery::meta::ObjectExt as _;
@@ -29,7 +28,11 @@ pub fn point_of(archive: &Archive) -> StatePoint {
 }
 
 pub fn describe_time(time: Timestamp) -> String {
-    let age = SignedDuration::from_secs(Timestamp::now().duration_since(time).as_secs().max(0));
+    let now = Timestamp::now();
+    if apimachinery::stored_time::is_in_future(time, now) {
+        return format!("the state of {} by a wrong clock, of unknown age", apimachinery::time::format(time));
+    }
+    let age = SignedDuration::from_secs(now.duration_since(time).as_secs().max(0));
     format!("the state of {}, {age:#} ago", apimachinery::time::format(time))
 }
 
@@ -124,8 +127,8 @@ pub struct LocalSnapshot {
 
 /// The newest first.
 pub fn local_snapshots(context: &RecoveryContext) -> Result<Vec<LocalSnapshot>, RecoveryError> {
-    let mut all = if context.snapshots.exists() { directory::list(&context.snapshots)? } else { Vec::new() };
-    all.sort_by_key(|listed| Reverse((listed.header.created, listed.header.revision)));
+    let mut all = directory::list(&context.snapshots)?;
+    all.reverse();
     Ok(all.into_iter().map(|it| LocalSnapshot { path: context.snapshots.join(&it.name), header: it.header }).collect())
 }
 

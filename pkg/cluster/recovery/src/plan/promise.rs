@@ -1,5 +1,6 @@
 //! The printed plan for the data of claims, by which the result is judged.
 
+use apimachinery::stored_time::is_in_future;
 use apimachinery::time::format;
 use client::ObjectKey;
 use jiff::{SignedDuration, Timestamp};
@@ -44,6 +45,7 @@ impl PromisedData {
     pub fn loss(&self, now: Timestamp) -> String {
         match self.source.time() {
             _ if self.has_all_writes => "nothing".to_owned(),
+            Some(time) if is_in_future(time, now) => "the writes of an unknown time: a clock was wrong".to_owned(),
             Some(time) => {
                 let age = SignedDuration::from_secs(now.duration_since(time).as_secs().max(1));
                 format!("the writes of the last {age:#}")

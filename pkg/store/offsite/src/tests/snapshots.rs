@@ -76,3 +76,26 @@ async fn a_damaged_snapshot_pushes_no_intact_one_out() {
     assert_eq!(world.bucket().prune(None, "x", "n", 1).await.unwrap(), names[..1]);
     assert!(world.bucket().prune(None, "x", "other", 0).await.unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn a_snapshot_from_the_future_is_followed_by_a_new_one() {
+    for (name, log_retention) in [("snapshot", None), (crate::snapshots::BASE, Some(HOUR))] {
+        let world = World::new().await;
+        let header = backup::SnapshotHeader {
+            node: "n".to_owned(),
+            created: (Timestamp::now() + HOUR * 720).as_second().cast_unsigned(),
+            cluster: Some(world.cluster()),
+            ..Default::default()
+        };
+        let (files, state) = (world.keeper.files().unwrap(), world.keeper.storage().state());
+        let contents = backup::SnapshotContents { header, files, state };
+        let future = backup::directory::save(world.keeper.directory(), name, &contents, &Default::default()).unwrap();
+        world.offsite.upload(&world.keeper, &future).await.unwrap();
+        if log_retention.is_some() {
+            world.archive("a").await;
+        }
+
+        let has_new_one = async || world.names().await.iter().any(|other| *other != future.name);
+        world.serve(log_retention, eventually(has_new_one)).await;
+    }
+}
