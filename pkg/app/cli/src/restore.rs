@@ -43,7 +43,8 @@ pub fn restore_archive(
     mut steps: RestoreStepPrinter,
 ) -> anyhow::Result<()> {
     let header = archive.header.clone();
-    println!("Restoring {}, saved {} on {:?}.", path.display(), format_time(header.created), header.node);
+    let place = if header.node.is_empty() { String::new() } else { format!(" on {:?}", header.node) };
+    println!("Restoring {}, saved {}{place}.", path.display(), format_time(header.created));
     steps.done(&format!("checked the data of revision {}", header.revision));
     let now = SystemClock.wall().as_secs();
     let restored = restore::restore((path, archive), replaces, data_dir, now, &mut |what| steps.done(&what))?;

@@ -37,6 +37,27 @@ pub fn keep_older(data_dir: &Path, replaced: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Saves the older data if it is the `source` of a restore, or contains it. A restore that is given up must not cost it.
+pub fn keep_source(data_dir: &Path, source: &Path) -> anyhow::Result<()> {
+    let Ok(source) = source.canonicalize() else { return Ok(()) };
+    for older in older_data(data_dir, "server") {
+        if older.canonicalize().is_ok_and(|older| source.starts_with(older)) {
+            keep(data_dir, &older)?;
+        }
+    }
+    Ok(())
+}
+
+/// The store that a word on the command line names: by its path or by its name, also if it has been kept since.
+pub fn find(data_dir: &Path, word: &Path) -> Option<PathBuf> {
+    let places = [word.to_owned(), data_dir.join(word), data_dir.join("server").join(word), kept_path(data_dir, word)];
+    places.into_iter().find(|place| backup::old_store::is_in(place))
+}
+
+fn kept_path(data_dir: &Path, older: &Path) -> PathBuf {
+    data_dir.join(format!("kept-{}", name_of(older)))
+}
+
 fn older_data(data_dir: &Path, replaced: &str) -> Vec<PathBuf> {
     backup::restore::left_over(data_dir).into_iter().filter(|older| name_of(older).starts_with(replaced)).collect()
 }
@@ -46,8 +67,8 @@ fn name_of(directory: &Path) -> Cow<'_, str> {
 }
 
 fn keep(data_dir: &Path, older: &Path) -> anyhow::Result<()> {
-    let kept = data_dir.join(format!("kept-{}", name_of(older)));
+    let kept = kept_path(data_dir, older);
     durable::rename(older, &kept).with_context(|| older.display().to_string())?;
-    eprintln!("The older data is now in {}.", kept.display());
+    eprintln!("The older data is now in {0}. `coracle recover {0}` brings it back.", kept.display());
     Ok(())
 }

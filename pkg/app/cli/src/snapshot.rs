@@ -56,6 +56,7 @@ pub fn run(
                 hand_written::note_backups(&mut found.archive, &source, snapshots.directory(), key_file, observer)
                     .await;
                 let SnapshotSource { path, archive, replaces } = found;
+                crate::set_aside::keep_source(&snapshots.0.data_dir, &path)?;
                 crate::set_aside::review_older(&snapshots.0.data_dir, "server", true)?;
                 restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
             }

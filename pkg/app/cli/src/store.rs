@@ -88,10 +88,10 @@ fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: StoreOutputForma
     let damaged: Vec<_> = files.iter().filter(|file| !file.problems.is_empty()).map(|file| &*file.file).collect();
     if !damaged.is_empty() {
         let remedy = match damaged.iter().all(|file| file.starts_with(SNAPSHOTS)) {
-            true => "save another snapshot",
-            false => "let this server join again with `coracle machine rejoin`, or restore a snapshot",
+            true => "Save another snapshot",
+            false => backup::restore::DAMAGE_REMEDY,
         };
-        bail!("damaged: {}; {remedy}", damaged.join(", "));
+        bail!("damaged: {}. {remedy}", damaged.join(", "));
     }
     Ok(())
 }

@@ -33,7 +33,7 @@ Examples:
 pub(crate) fn adapt_flag(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "file" => flag.required_unless_present(Reset).conflicts_with(Reset).value_name("WHAT").help(
-            "An application, such as release/wiki, deployment/wiki or pvc/data; the recovery file; or a snapshot",
+            "An application, such as release/wiki, deployment/wiki or pvc/data; the recovery file; a snapshot; or a store that was set aside",
         ),
         "to" => flag.help("Go back to a point in time, such as 2030-01-31T14:05:09Z, or latest"),
         "line" => flag.conflicts_with(Reset),

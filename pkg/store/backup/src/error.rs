@@ -37,6 +37,12 @@ pub enum Error {
     /// Other servers run, so this one cannot be made the only one.
     #[error("other servers of the cluster are running: {0}; stop them first, or their new changes will be lost")]
     Running(String),
+    /// The directory is no snapshot, and nothing that a server has set aside.
+    #[error("{} has no store of a cluster; give a snapshot, or a directory such as server-old-1", .0.display())]
+    NoOldStore(PathBuf),
+    /// Only the store was set aside, and the server beside it belongs to another cluster by now.
+    #[error("{} lacks the keys of its cluster; move it into the server-old-* directory of that cluster", .0.display())]
+    NoKeys(PathBuf),
     /// The directory for a drill has files.
     #[error("{} is not empty; a drill needs a new directory", .0.display())]
     NotEmpty(PathBuf),

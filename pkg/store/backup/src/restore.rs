@@ -6,14 +6,13 @@
 
 use std::fs::{DirBuilder, File};
 use std::io::BufReader;
-use std::net::{TcpStream, ToSocketAddrs as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use component_base::cleanup::remove_tree;
 use component_base::durable;
 pub use mvcc::Snapshot as StoreState;
+pub use raft::DAMAGE_REMEDY;
 use raft::offline;
 pub use raft::offline::PeerMember;
 
@@ -22,6 +21,7 @@ use crate::error::Error;
 use crate::lineage::{self, Lineage, LineageStart, ReplacedCluster};
 pub use crate::place::ReplacedDataDir;
 use crate::place::{kept, move_aside, take_place};
+use crate::presence::Presence;
 use crate::{mounted, rehearsal, revision};
 
 /// The file with the server token, in a snapshot and in a server's directory.
@@ -53,6 +53,8 @@ pub struct RestoreOutcome {
     pub others: Vec<String>,
     /// After a reset, whether the server had not caught up with the others.
     pub learner: bool,
+    /// After a reset, whether the log had lost its end.
+    pub is_salvaged: bool,
 }
 
 /// Reads and checks a snapshot.
@@ -154,6 +156,7 @@ fn begin_anew(
         aside: None,
         others: Vec::new(),
         learner: false,
+        is_salvaged: false,
     })
 }
 
@@ -166,18 +169,30 @@ fn stale(state: &mvcc::Snapshot) -> Vec<Vec<u8>> {
     leases.filter(of_server).collect()
 }
 
-/// How long another server may take to accept a connection.
-const DIAL_LIMIT: Duration = Duration::from_millis(500);
+/// Fails if other servers of the cluster run. They would stop, and what they acknowledge from now on would be lost. Otherwise
+/// returns those whose machines are on, where pods may still run.
+pub fn refuse_others(others: &[PeerMember]) -> Result<Vec<&PeerMember>, Error> {
+    let mut running = Vec::new();
+    let mut stopped = Vec::new();
+    for other in others {
+        match Presence::at(&other.address) {
+            Presence::Listens => running.push(format!("{} ({})", other.name, other.address)),
+            Presence::Refuses => stopped.push(other),
+            Presence::Silent => {}
+        }
+    }
+    if running.is_empty() { Ok(stopped) } else { Err(Error::Running(running.join(", "))) }
+}
 
-/// Fails if other servers of the cluster run. They would stop, and what they acknowledge from now on would be lost.
-pub fn refuse_others(others: &[PeerMember]) -> Result<(), Error> {
-    let answers = |other: &&PeerMember| {
-        let addresses = other.address.to_socket_addrs().into_iter().flatten();
-        addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, DIAL_LIMIT).is_ok())
-    };
-    let running: Vec<String> =
-        others.iter().filter(answers).map(|other| format!("{} ({})", other.name, other.address)).collect();
-    if running.is_empty() { Ok(()) } else { Err(Error::Running(running.join(", "))) }
+/// The store of a stopped server as a reset takes it. If its log has lost its end, this has the rest, and the damage.
+pub fn read_for_reset(data_dir: &Path) -> Result<(offline::OfflineStore, Option<String>), Error> {
+    let db = data_dir.join("server/db");
+    match offline::read(&db) {
+        Err(raft::OpenError::Corrupt { path, detail }) => {
+            Ok((offline::salvage(&db)?, Some(format!("{} is damaged: {detail}", path.display()))))
+        }
+        read => Ok((read?, None)),
+    }
 }
 
 /// The ID of the cluster whose store is in a data directory. Its server may run.
@@ -206,7 +221,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     if offline::owner(&db)?.is_none_or(|owner| owner.cluster.is_none()) {
         return Err(Error::NoServer(data_dir.to_owned()));
     }
-    let found = offline::read(&db)?;
+    let (found, damage) = read_for_reset(data_dir)?;
     refuse_others(&found.others)?;
     done(format!("read {} objects at revision {}", found.state.len(), found.state.revision()));
     let new = server.join("db.new");
@@ -215,7 +230,8 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     let built = begin_anew(&new, &found.state, before, None, now).and_then(|restored| {
         let aside = take_place(&new, &db, now, false)?;
         let others = found.others.into_iter().map(|other| other.name).collect();
-        Ok(RestoreOutcome { aside, others, learner: found.learner && !found.non_voting, ..restored })
+        let learner = found.learner && !found.non_voting;
+        Ok(RestoreOutcome { aside, others, learner, is_salvaged: damage.is_some(), ..restored })
     });
     let restored = match built {
         Ok(restored) => restored,

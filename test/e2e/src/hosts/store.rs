@@ -144,7 +144,7 @@ fn damaged(host: &Host) -> anyhow::Result<()> {
     places.for_each(|(at, _)| flipped[at] ^= 1);
     ensure!(flipped != bytes, "the object is not in the checkpoint");
     fs::write(&file, &flipped)?;
-    let verify = || refused(host, "store verify", &["damaged: state.redb", "restore a snapshot"]);
+    let verify = || refused(host, "store verify", &["damaged: state.redb", "coracle recover"]);
     verify()?;
     ensure!(fs::read(&file)? == flipped, "it was changed");
     refused(host, "server", &["state.redb is damaged", "/registry/core/configmaps/default/small"])?;

@@ -86,6 +86,7 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     if !request.confirm()? {
         return Ok(plan.check_refusals()?);
     }
+    crate::set_aside::keep_source(data_dir, &found.path)?;
     crate::set_aside::review_older(data_dir, "server", !request.options.yes)?;
 
     journal.save(request.data_dir())?;

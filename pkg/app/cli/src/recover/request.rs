@@ -26,8 +26,8 @@ use recovery::{RecoveryContext, RunningCluster};
 
 use super::report::TerminalObserver;
 use super::service;
-use crate::admin;
 use crate::snapshot::source::{SnapshotSource, open_bucket, read_and_warn};
+use crate::{admin, set_aside};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
@@ -48,7 +48,9 @@ fn take_application(options: &mut RecoverOptions) -> Result<Option<ObjectName>, 
         return Ok(None);
     }
 
-    let word = source.file.as_ref().filter(|path| !path.exists() || path.is_dir()).and_then(|path| path.to_str());
+    let word = source.file.as_ref().filter(|path| !path.exists() || path.is_dir());
+    let word = word.filter(|path| set_aside::find(&options.places.data_dir, path).is_none());
+    let word = word.and_then(|path| path.to_str());
     let application = word.and_then(|word| ObjectName::parse(options.namespace.as_deref(), word));
     if application.is_some() {
         source.file = None;
@@ -140,6 +142,7 @@ impl RecoveryRequest {
     pub async fn named_state(&self, command: &str) -> anyhow::Result<SnapshotSource> {
         let directory = &self.context.snapshots;
         let mut source = self.options.source.clone();
+        source.file = source.file.map(|word| set_aside::find(self.data_dir(), &word).unwrap_or(word));
         if source.file.is_none() && self.context.lacks_key() {
             bail!("backups in the bucket are encrypted. {}", key_advice(command));
         }

@@ -1,4 +1,4 @@
-//! Finds and reads a snapshot: in a file, in the server's directory, or in the bucket.
+//! Finds and reads a snapshot: in a file, in the server's directory, in the bucket, or in a store that was set aside.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -92,8 +92,11 @@ async fn read_moment(source: &SourceOptions, findings: &mut DamageReport) -> any
     Ok(SnapshotSource { path: bucket.location("").into(), archive, replaces: Some(replaces) })
 }
 
-/// The file may be a download from the bucket, which is still encrypted.
+/// The file may be a download from the bucket, which is still encrypted, or a store that was set aside.
 fn read_file(source: &SourceOptions, path: &Path) -> anyhow::Result<Archive> {
+    if path.is_dir() {
+        return Ok(backup::old_store::open(path)?);
+    }
     let mut start = [0; 32];
     // A pipe can be read only once.
     let is_read = path.is_file() && std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok();

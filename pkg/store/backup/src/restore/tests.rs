@@ -217,6 +217,28 @@ fn a_reset_is_refused_while_others_run() {
 }
 
 #[test]
+fn whatever_was_set_aside_reads_like_a_snapshot() {
+    let site = Site::new();
+    let data = site.data("data");
+    let first = site.restore("data", NOW).unwrap();
+    let second = reset(&data, NOW + 1, &mut drop).unwrap();
+    let check = |directory: &Path, expected: &RestoreOutcome| {
+        let archive = crate::old_store::open(directory).unwrap();
+        assert_eq!((archive.header.cluster, archive.state.digest()), (expected.owner.cluster, expected.digest));
+        assert_eq!(BTreeMap::from_iter(archive.files), BTreeMap::from_iter(open(&site.snapshot).unwrap().files));
+    };
+
+    let store_alone = second.aside.clone().unwrap().path;
+    check(&store_alone, &first);
+    fs::rename(&store_alone, data.join("kept-db-old-1")).unwrap();
+    check(&data.join("kept-db-old-1"), &first);
+
+    check(&set_aside(&data, NOW + 2).unwrap().path, &second);
+    assert!(matches!(crate::old_store::open(&data.join("kept-db-old-1")), Err(Error::NoKeys(_))));
+    assert!(matches!(crate::old_store::open(&data), Err(Error::NoOldStore(_))));
+}
+
+#[test]
 fn an_interrupted_restore_is_detected_and_repeated() {
     let site = Site::new();
     let data = site.data("data");
