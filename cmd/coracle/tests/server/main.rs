@@ -13,6 +13,7 @@ mod issuers;
 mod k3s_directory;
 mod keys;
 mod lab;
+mod lost_log;
 mod next_start;
 mod output;
 mod problems;

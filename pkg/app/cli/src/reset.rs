@@ -1,5 +1,7 @@
 //! `coracle server --cluster-reset`: makes this server the only one of its cluster.
 
+mod review;
+
 use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
@@ -7,27 +9,31 @@ use std::time::Duration;
 use admin_api::paths::SERVERS_PATH;
 use admin_api::servers::ServerList;
 use anyhow::{Context as _, bail, ensure};
-use apimachinery::meta::ObjectExt as _;
-use backup::restore::{self, PeerMember, RESET_FLAG, StoreState};
-use client::raw;
+use backup::keeper::snapshot_directory;
+use backup::restore::{self, PeerMember, RESET_FLAG};
+use client::{Client, raw};
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::durable;
 use config::ServerOptions;
 use config::joining::AdminOptions;
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, try_join_all};
 use membership::ServerDirectory;
 use membership::reset::describe_aside;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use succession::takeover::forecast::StoredObjects;
 use succession::takeover::{self, DroppedServer};
 use volume_api::volume::LocalVolume;
 
+use self::review::review;
 use crate::local_service::LocalService;
-use crate::output::printable;
 use crate::question::{ask, is_at_terminal};
 use crate::restore::{RestoreStepPrinter, restore_snapshot};
 use crate::{admin, local_server, set_aside};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
-const CONSEQUENCES: &str = "The other servers must be off: their Nodes and pods are deleted, and their volumes start from standby copies if they have any.";
+/// The resources of [`StoredObjects`], in the order of [`stored_objects`].
+const RESOURCES: [&str; 4] = ["nodes", "persistentvolumes", "persistentvolumeclaims", "pods"];
 
 pub fn run(options: &ServerOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(reset_or_restore(options))
@@ -54,7 +60,8 @@ async fn reset_or_restore(options: &ServerOptions) -> anyhow::Result<()> {
         reset_running(data_dir).await?;
         println!("This server has taken over. Other servers stop when they come back, and say why. On each,");
     } else {
-        reset_stopped(data_dir, true)?;
+        let snapshots = snapshot_directory(data_dir, options.snapshots.snapshot_dir.as_deref());
+        reset_stopped(data_dir, review_stopped(data_dir, &snapshots)?)?;
         println!("Now start it without --cluster-reset. Other servers stop when they come back, and say why. On each,");
     }
     println!("run `coracle machine rejoin --server https://THIS_SERVER:6443`, or start the server once with --resync.");
@@ -67,17 +74,18 @@ async fn reset_running(data_dir: &Path) -> anyhow::Result<()> {
     ensure!(service.can_start(), "another process uses {}; stop the server first", data_dir.display());
     service.check_can_stop()?;
     let access = AdminOptions { config: None, kubeconfig: service.setting("write-kubeconfig").into() };
+    let snapshots = service.settings.values.get("snapshot-dir").and_then(|value| value.texts.first());
+    let snapshots = snapshot_directory(data_dir, snapshots.map(Path::new));
 
-    let others =
-        others_of_running(&access).await.context("this server runs, but does not name the others; stop it first")?;
+    let unnamed = "this server runs, but does not name the others; stop it first";
+    let client = local_server::connect(&access).await.context(unnamed)?;
+    let others = others_of_running(&client).await.context(unnamed)?;
     ensure!(!others.is_empty(), "this server runs, and is the only one already; to reset it anyway, stop it first");
-    restore::refuse_others(&others)?;
-    eprintln!("{CONSEQUENCES}");
-    ensure!(!is_at_terminal() || ask("Restart this server as the only one?"), "nothing was changed");
-    set_aside::review_older(data_dir, "db", true)?;
+    let dropped = review_running(&client, &others, data_dir, &snapshots).await?;
 
     service.stop().await?;
-    if let Err(error) = reset_stopped(data_dir, false) {
+    let dropped = dropped.map_or_else(|| review_stopped(data_dir, &snapshots), Ok);
+    if let Err(error) = dropped.and_then(|dropped| reset_stopped(data_dir, dropped)) {
         // Without a quorum, the start may never end.
         eprintln!("The reset has failed: {error:#}");
         return service.start_until(false, async || Ok(())).await.and(Err(error));
@@ -86,16 +94,70 @@ async fn reset_running(data_dir: &Path) -> anyhow::Result<()> {
     service.start_until(false, is_ready).await.map(drop)
 }
 
-async fn others_of_running(access: &AdminOptions) -> anyhow::Result<Vec<PeerMember>> {
-    let client = local_server::connect(access).await?;
-    let text = tokio::time::timeout(ANSWER_LIMIT, raw::get(&client, SERVERS_PATH)).await??;
+async fn others_of_running(client: &Client) -> anyhow::Result<Vec<PeerMember>> {
+    let text = tokio::time::timeout(ANSWER_LIMIT, raw::get(client, SERVERS_PATH)).await??;
     let ServerList { members, answered_by, .. } = apimachinery::json::from_str(&text)?;
     let others = members.into_iter().filter(|member| member.id != answered_by);
     Ok(others.map(|member| PeerMember { name: member.name, address: member.address }).collect())
 }
 
-fn reset_stopped(data_dir: &Path, may_ask: bool) -> anyhow::Result<()> {
-    let dropped = review(data_dir, may_ask)?;
+/// `None` if the server serves no objects, as after a start without a quorum. The review must then follow the stop.
+async fn review_running(
+    client: &Client,
+    others: &[PeerMember],
+    data_dir: &Path,
+    snapshots: &Path,
+) -> anyhow::Result<Option<Vec<DroppedServer>>> {
+    let lists = try_join_all(RESOURCES.map(|resource| last_known(client, resource)));
+    let Ok(Ok(lists)) = tokio::time::timeout(ANSWER_LIMIT, lists).await else {
+        restore::refuse_others(others)?;
+        ensure!(!is_at_terminal() || ask("Stop this server, and show the plan of the reset?"), "nothing was changed");
+        return Ok(None);
+    };
+
+    let dropped = review(others, stored_objects(&lists)?, snapshots, "Restart this server as the only one?")?;
+    set_aside::review_older(data_dir, "db", true)?;
+    Ok(Some(dropped))
+}
+
+/// A list with a `resourceVersion` needs no quorum, once the server has had one.
+async fn last_known(client: &Client, resource: &str) -> anyhow::Result<Vec<Value>> {
+    let text = raw::get(client, &format!("/api/v1/{resource}?resourceVersion=0")).await?;
+    let list: Value = apimachinery::json::from_str(&text)?;
+    Ok(list["items"].as_array().cloned().unwrap_or_default())
+}
+
+fn stored_objects(lists: &[Vec<Value>]) -> anyhow::Result<StoredObjects> {
+    let [nodes, volumes, claims, pods] = lists else { bail!("a list of objects is missing") };
+    let volumes = parsed(volumes).into_iter().flat_map(LocalVolume::of).collect();
+    Ok(StoredObjects { nodes: parsed(nodes), volumes, claims: parsed(claims), pods: parsed(pods) })
+}
+
+/// An object that cannot be read must not prevent the reset. Nothing is promoted for it.
+fn parsed<T: DeserializeOwned>(objects: &[Value]) -> Vec<T> {
+    objects.iter().filter_map(|object| apimachinery::json::from_value(object).ok()).collect()
+}
+
+fn review_stopped(data_dir: &Path, snapshots: &Path) -> anyhow::Result<Vec<DroppedServer>> {
+    backup::mounted::resume(data_dir)?;
+    if restore::cluster_in(data_dir)?.is_none() {
+        return Ok(Vec::new());
+    }
+
+    let (store, damage) = restore::read_for_reset(data_dir)?;
+    if let Some(damage) = &damage {
+        eprintln!("warning: {damage}. The reset keeps the rest. A backup or another server may have more.");
+    }
+    let mut dropped = Vec::new();
+    if !store.others.is_empty() || damage.is_some() {
+        let lists = RESOURCES.map(|resource| export::objects_of(&store.state, pki::SecretKeys::default(), resource));
+        dropped = review(&store.others, stored_objects(&lists)?, snapshots, "Reset the cluster?")?;
+    }
+    set_aside::review_older(data_dir, "db", true)?;
+    Ok(dropped)
+}
+
+fn reset_stopped(data_dir: &Path, dropped: Vec<DroppedServer>) -> anyhow::Result<()> {
     let was_joining = ServerDirectory::of(data_dir).is_joining();
     println!("Making this server the only one of its cluster, with its current data.");
     let mut steps = RestoreStepPrinter::begin();
@@ -107,6 +169,7 @@ fn reset_stopped(data_dir: &Path, may_ask: bool) -> anyhow::Result<()> {
     steps.done(&format!("put it into place{}", describe_aside(reset.aside.as_ref())));
     steps.end();
     match reset.others.join(", ").as_str() {
+        "" if reset.is_salvaged => println!("The changes at the end of its log are lost."),
         "" => println!("It was the only server: nothing is lost."),
         others => println!("Changes that only the other servers ({others}) had received are lost."),
     }
@@ -116,44 +179,4 @@ fn reset_stopped(data_dir: &Path, may_ask: bool) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-/// Names the servers that the reset drops, and the volumes that only they hold. At a terminal, it asks.
-fn review(data_dir: &Path, may_ask: bool) -> anyhow::Result<Vec<DroppedServer>> {
-    backup::mounted::resume(data_dir)?;
-    if restore::cluster_in(data_dir)?.is_none() {
-        return Ok(Vec::new());
-    }
-    let store = membership::read_store(&data_dir.join("server/db"))?;
-    restore::refuse_others(&store.others)?;
-
-    let objects = export::objects_of(&store.state, pki::SecretKeys::default(), "persistentvolumes");
-    let local = |object| LocalVolume::of(apimachinery::json::from_value(object).ok()?).ok();
-    let volumes: Vec<LocalVolume> = objects.iter().filter_map(local).collect();
-    for other in &store.others {
-        eprintln!("The server {} leaves the cluster, with the changes that this one has not received.", other.name);
-        for volume in volumes.iter().filter(|volume| volume.node == other.name && volume.record.standby.last.is_none())
-        {
-            eprintln!(
-                "  Only it holds the volume of {} in {}, until it joins again.",
-                volume.claim,
-                printable(&volume.path)
-            );
-        }
-    }
-
-    if may_ask {
-        if !store.others.is_empty() {
-            eprintln!("{CONSEQUENCES}");
-            ensure!(!is_at_terminal() || ask("Reset the cluster?"), "nothing was changed");
-        }
-        set_aside::review_older(data_dir, "db", true)?;
-    }
-    Ok(store.others.iter().map(|other| dropped_server(&other.name, &store.state)).collect())
-}
-
-fn dropped_server(name: &str, state: &StoreState) -> DroppedServer {
-    let lease = state.get(format!("/registry/coordination.k8s.io/leases/kube-node-lease/{name}").as_bytes());
-    let lease = lease.and_then(|record| apimachinery::tree::parse(record.body()).ok());
-    DroppedServer { name: name.to_owned(), last_seen: lease.and_then(|it| it.str_at("spec/renewTime").parse().ok()) }
 }

@@ -33,7 +33,7 @@ fn retention(options: &ServerOptions, has_bucket: bool) -> Retention {
 
 /// Changes with the bucket and the recovery keys. The servers' directories may differ, and count as one.
 fn destination(options: &ServerOptions, place: &BackupPlace) -> String {
-    let BackupPlace::Bucket(folder) = place else { return "directory".to_owned() };
+    let BackupPlace::Bucket(folder) = place else { return BackupPlace::DIRECTORY.to_owned() };
     let text = format!("{} {} {}", options.offsite.bucket.etcd_s3_endpoint, folder.location(""), folder.fingerprint());
     format!("{:08x}", component_base::hash::fnv32a(text.as_bytes()))
 }

@@ -93,6 +93,10 @@ pub enum RecoveryError {
         "node {0} runs and may have newer data, but has not joined the restored cluster; give it this machine as --server, or switch it off"
     )]
     NodeAstray(String),
+    #[error(
+        "the machine of node {0} is on, so its pods may still write to their PVCs; let it join this cluster, or run `coracle-killall` there and give --machine-is-off"
+    )]
+    MachineIsOn(String),
 }
 
 impl RecoveryError {

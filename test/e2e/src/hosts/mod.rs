@@ -55,6 +55,7 @@ mod reboots;
 pub mod registry;
 pub mod remedies;
 mod renumbering;
+mod resets;
 mod rivals;
 pub mod s3;
 mod scenarios;

@@ -12,11 +12,12 @@ use super::volumes::{lean_hosts, standby_class, time};
 use super::{Host, explained, wait_members, wait_nodes};
 use crate::kubectl::eventually;
 
+pub(super) const AUTOMATIC: &str = ", promoteAfter: 1h, maxLoss: 1h";
 const AGENT_LEASE: &str = "-n kube-node-lease get lease agent-1 -o jsonpath={.spec.renewTime}";
 
 pub fn second_takes_over() -> anyhow::Result<()> {
     explained(lean_hosts(2, 1)?, |hosts| {
-        step("a database on the first server has a standby copy", || start(hosts))?;
+        step("a database on the first server has a standby copy", || start(hosts, "", &standby_class(AUTOMATIC)))?;
         let k = hosts[1].kubectl_at(VIP)?;
         let advice = eventually(|| hosts[1].coracle("status"))?;
         let advice = advice.lines().find(|line| line.starts_with("If server-1 is lost")).unwrap_or(&advice);
@@ -53,19 +54,21 @@ pub fn second_takes_over() -> anyhow::Result<()> {
     })
 }
 
-fn second_settings() -> String {
+pub(super) fn second_settings() -> String {
     format!("server: https://{VIP}:6443\nnon-voting: true\n")
 }
 
-fn start(hosts: &mut [Host]) -> anyhow::Result<()> {
+/// Both servers get the `settings`. The database says "precious", in a volume of the `class` on the first server, and in its
+/// copy. A third host becomes an agent.
+pub(super) fn start(hosts: &mut [Host], settings: &str, class: &str) -> anyhow::Result<()> {
     for server in &hosts[..2] {
-        server.write("etc/config.yaml", &format!("vip: {VIP}\ntoken: secret\n"))?;
+        server.write("etc/config.yaml", &format!("vip: {VIP}\ntoken: secret\n{settings}"))?;
     }
     hosts[1].write("etc/config.yaml.d/second.yaml", &second_settings())?;
     hosts[0].launch("server")?;
     let k = hosts[0].kubectl_at(VIP)?;
     wait_nodes(&k, hosts, 1)?;
-    k.apply(&standby_class(""))?;
+    k.apply(class)?;
     Application::start(hosts, "shop", "often", &["data"])?.write("precious")?;
     let written = Timestamp::now();
 
@@ -74,8 +77,10 @@ fn start(hosts: &mut [Host]) -> anyhow::Result<()> {
         format!("agent --server https://{}:6443 --token secret --node-taint spare=true:NoSchedule", hosts[0].address);
     hosts[1].launch("server")?;
     wait_nodes(&k, hosts, 2)?;
-    hosts[2].launch(&agent)?;
-    wait_nodes(&k, hosts, 3)?;
+    if let Some(third) = hosts.get_mut(2) {
+        third.launch(&agent)?;
+        wait_nodes(&k, hosts, 3)?;
+    }
 
     let app = Application::new(hosts, "shop", "often", &["data"])?;
     eventually(|| {

@@ -14,6 +14,7 @@ use futures::future::LocalBoxFuture;
 use recovery::effects::journal::RecoveryJournal;
 
 pub use self::report::TerminalObserver;
+pub(crate) use self::report::print_promises;
 use self::request::RecoveryRequest;
 
 pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {

@@ -10,12 +10,13 @@ use backup::restore::{self, PeerMember};
 use client::{Api, Cached as _, raw};
 use failover::suspicion::{is_lost, is_server};
 use futures::future::join_all;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
 use offsite::lines::LineId;
 use serde_json::json;
 use succession::{SECRET, SuccessorNotice};
 use volume_api::inventory::{self, InventoryError, InventoryRequest};
+use volume_plan::observe;
 
 use crate::context::{Patience, RecoveryContext, RunningCluster};
 use crate::error::RecoveryError;
@@ -26,6 +27,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const RETURN_LIMIT: Duration = Duration::from_secs(180);
 /// The time for an agent that has survived to find the server.
 const SURVIVOR_LIMIT: Duration = Duration::from_secs(45);
+const KUBELET_PORT: u16 = 10250;
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
 /// The server whose store is restored.
@@ -185,7 +187,14 @@ pub async fn gather(
         context.observer.report(&format!("Waiting up to {} s for {}.", limit.as_secs(), others.join(", ")));
     }
 
-    for (name, presence) in absent(running, &others, limit).await {
+    let absent = absent(running, &others, limit).await;
+    if was_blank && !running.servers.rehearsal && !context.machine_is_off {
+        for node in nodes.iter().filter(|node| absent.contains(&(node.name(), NodePresence::Silent))) {
+            refuse_writer(running, node, server).await?;
+        }
+    }
+
+    for (name, presence) in absent {
         if presence == NodePresence::Astray {
             return Err(RecoveryError::NodeAstray(name.to_owned()));
         }
@@ -196,6 +205,22 @@ pub async fn gather(
         }
     }
     Ok(())
+}
+
+/// Fails if pods may still write to their claims on the machine of a silent node. Their replacements would be second writers.
+async fn refuse_writer(running: &RunningCluster, node: &Node, server: &OwnServer) -> Result<(), RecoveryError> {
+    let on_node = ListParams::default().fields(&format!("spec.nodeName={}", node.name()));
+    let pods = Api::<Pod>::all(running.client.clone()).list(&on_node).await?.items;
+    let (Some(address), false) = (address_of(node), observe::users(&[], &pods, &[], &[]).is_empty()) else {
+        return Ok(());
+    };
+
+    // A firewall must let these ports through.
+    let port = if is_server(node) { server.peer_port } else { KUBELET_PORT };
+    match succession::takeover::is_machine_on(SocketAddr::new(address, port).to_string()).await {
+        true => Err(RecoveryError::MachineIsOn(node.name().to_owned())),
+        false => Ok(()),
+    }
 }
 
 async fn retire(context: &RecoveryContext, running: &RunningCluster, node: &str) -> Result<(), RecoveryError> {

@@ -1,16 +1,20 @@
-//! A reset is the administrator's word that the other servers are gone. So their Nodes and pods are deleted, and their
-//! volumes start from standby copies.
+//! A reset is the administrator's word that the servers which stay silent are off. So their Nodes and pods are deleted, and
+//! their claims start from copies if their classes or a person allow that. A machine that answers keeps everything.
 //!
-//! The reset leaves the names in a file, which the next start works off. `plan` has the decisions.
+//! [`forecast`] tells before the reset what each claim would get. The reset leaves the agreed part in a file, which the next
+//! start works off. `plan` has the decisions of that start.
 
+pub mod forecast;
 mod plan;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use backup::presence::Presence;
 use client::{Api, Cached as _, Client};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
+use component_base::task::spawn_blocking;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{DeleteParams, ListParams, PostParams, Preconditions};
 use storage::Storage;
@@ -19,7 +23,7 @@ use volume_plan::{observe, survey};
 
 pub use self::plan::DroppedServer;
 use crate::error::Error;
-use crate::files;
+use crate::{files, inheritance};
 
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -39,8 +43,9 @@ pub fn request(data_dir: &Path, mut dropped: Vec<DroppedServer>) -> Result<(), E
     files::write(&path(data_dir), &dropped)
 }
 
-/// Takes the work of the dropped servers in the background, if a reset has left any.
+/// Takes the work of the dropped servers in the background, if a reset has left any, and awaits their return.
 pub fn start(client: Client, storage: Storage, data_dir: PathBuf, shutdown: &Shutdown) {
+    inheritance::start(client.clone(), shutdown);
     if !path(&data_dir).exists() {
         return;
     }
@@ -55,6 +60,7 @@ pub fn start(client: Client, storage: Storage, data_dir: PathBuf, shutdown: &Shu
 
 async fn run(client: &Client, storage: &Storage, data_dir: &Path) -> Result<(), Error> {
     let mut dropped: Vec<DroppedServer> = files::read(&path(data_dir))?.unwrap_or_default();
+    dropped = still_silent(dropped).await;
     for server in &dropped {
         let node = Api::<Node>::all(client.clone()).get_opt(&server.name).await?;
         if plan::is_gone(&server.name, node.as_ref(), &member_names(storage).await) {
@@ -74,8 +80,27 @@ async fn run(client: &Client, storage: &Storage, data_dir: &Path) -> Result<(), 
             break;
         }
         pauses.wait().await;
+        dropped = still_silent(dropped).await;
     }
     files::remove(&path(data_dir))
+}
+
+/// Leaves out the servers whose machines have been switched on since the reset.
+async fn still_silent(dropped: Vec<DroppedServer>) -> Vec<DroppedServer> {
+    let mut silent = Vec::new();
+    for server in dropped {
+        if is_machine_on(server.address.clone()).await {
+            tracing::warn!(server = server.name, "the machine of a dropped server is on; leaving its work to it");
+        } else {
+            silent.push(server);
+        }
+    }
+    silent
+}
+
+/// Whether anything answers at `address`, if only with a refusal.
+pub async fn is_machine_on(address: String) -> bool {
+    spawn_blocking(move || Presence::at(&address).is_machine_on()).await.unwrap_or(true)
 }
 
 async fn member_names(storage: &Storage) -> Vec<String> {
@@ -95,15 +120,21 @@ async fn promote_copies(client: &Client, dropped: &[DroppedServer]) -> kube::Res
         tracing::warn!(
             namespace,
             claims = operation.spec.claims.join(", "),
-            "promoting standby copies after the reset"
+            "starting PVCs from their copies after the reset"
         );
         Api::<VolumeOperation>::namespaced(client.clone(), namespace).create(&PostParams::default(), operation).await?;
     }
     Ok(plan.is_unfinished)
 }
 
-/// Deletes the Node and the pods of a machine that is off.
+/// Deletes the Node and the pods of a machine that is off. If it returns, it gets its labels and taints again.
 pub async fn retire(client: &Client, node: &str) -> kube::Result<()> {
+    // A webhook whose pod was on that machine may refuse the write until the pod is replaced.
+    if let Some(object) = Api::<Node>::all(client.clone()).get_opt(node).await?
+        && let Err(error) = inheritance::remember(client, &object).await
+    {
+        tracing::warn!(node, %error, labels = ?object.metadata.labels, "cannot keep the labels and taints of a Node");
+    }
     unless_gone(Api::<Node>::all(client.clone()).delete(node, &DeleteParams::default()).await)?;
 
     let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));

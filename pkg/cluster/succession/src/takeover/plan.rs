@@ -1,20 +1,23 @@
-//! The decisions of a takeover. Without I/O.
+//! The decisions of the start after a reset. Without I/O.
 
-use client::Cached as _;
+use std::collections::BTreeMap;
+
+use client::{Cached as _, ObjectKey};
 use failover::suspicion::is_server;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
-use volume_api::standby::StandbySettings;
-use volume_api::volume_operation::{ClaimPlan, OperationAction, OperationSpec, VolumeOperation};
+use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationSpec, VolumeOperation};
 use volume_plan::{ClusterFacts, resolve, with_partners};
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// A server that a reset has dropped, and whose machine was silent.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub struct DroppedServer {
     pub name: String,
-    /// When its node last renewed its Lease.
-    pub last_seen: Option<Timestamp>,
+    /// Where it listened for the other servers.
+    pub address: String,
+    /// The data from which its claims may start, by `NAMESPACE/NAME`. All others wait for a person.
+    pub agreed: BTreeMap<String, DataSource>,
 }
 
 #[derive(Debug, Default)]
@@ -29,35 +32,33 @@ pub fn is_gone(name: &str, node: Option<&Node>, members: &[String]) -> bool {
     node.is_none_or(is_server) && !members.iter().any(|member| member == name)
 }
 
-/// One promotion for each group of claims on the dropped servers. The facts have only the running operations.
+/// An operation for a claim whose machine is off.
+pub(super) fn spec_for(claim: &ObjectKey, action: OperationAction) -> OperationSpec {
+    OperationSpec { action, machine_is_off: true, claims: vec![claim.name.to_string()], ..OperationSpec::default() }
+}
+
+/// One operation for each group of agreed claims. The facts have only the running operations.
 pub fn promotions(facts: &ClusterFacts, dropped: &[DroppedServer]) -> PromotionPlan {
     let mut plan = PromotionPlan::default();
-    for volume in facts.volumes.iter().filter(|it| it.standby_settings().is_some() && facts.claim_of(it).is_some()) {
-        let server = dropped.iter().find(|it| it.name == volume.node && !facts.nodes.contains_key(&it.name));
-        let Some(server) = server else { continue };
+    for volume in facts.volumes.iter().filter(|it| facts.claim_of(it).is_some() && !facts.nodes.contains_key(&it.node))
+    {
+        let has_claim =
+            |it: &&DroppedServer| it.name == volume.node && it.agreed.contains_key(&volume.claim.to_string());
+        let Some(server) = dropped.iter().find(has_claim) else { continue };
 
         let namespace = &*volume.claim.namespace;
-        let claims = vec![volume.claim.name.to_string()];
-        let spec = OperationSpec {
-            action: OperationAction::Promote,
-            machine_is_off: true,
-            claims,
-            ..OperationSpec::default()
-        };
+        let spec = spec_for(&volume.claim, OperationAction::Promote);
         let group = with_partners(facts, namespace, &spec).concat();
         let covers = |it: &VolumeOperation| {
             it.namespace() == namespace && it.spec.claims.iter().any(|claim| group.contains(claim))
         };
         let is_begun = facts.operations.iter().chain(&plan.operations).any(covers);
 
-        let is_too_old = |claim: &ClaimPlan| {
-            let settings = facts.volume(&claim.volume).and_then(|it| it.standby_settings()?.ok());
-            let loss = server.last_seen.unwrap_or(facts.now);
-            settings.zip(claim.source.time()).is_some_and(|(settings, copy)| loses_too_much(settings, copy, loss))
-        };
-        match resolve(facts, namespace, &spec) {
-            Ok(claims) if claims.iter().any(is_too_old) => continue,
-            Ok(_) if !is_begun => plan.operations.push(VolumeOperation::new(namespace, spec)),
+        match resolve(facts, namespace, &spec).map(|copies| agreed_action(server, namespace, &copies)) {
+            Ok(None) => continue,
+            Ok(Some(action)) if !is_begun => {
+                plan.operations.push(VolumeOperation::new(namespace, OperationSpec { action, ..spec }));
+            }
             // The node with the copy may not have reported yet.
             _ => {}
         }
@@ -66,68 +67,61 @@ pub fn promotions(facts: &ClusterFacts, dropped: &[DroppedServer]) -> PromotionP
     plan
 }
 
-/// A copy beyond its class's `maxLoss` waits for a person.
-fn loses_too_much(settings: StandbySettings, copy: Timestamp, loss: Timestamp) -> bool {
-    settings.automatic.is_some_and(|limits| loss > copy && loss.duration_since(copy).unsigned_abs() > limits.max_loss)
+/// The action that gives a group its agreed data. `None` if it would lose more than that with these standby `copies`.
+/// A promotion needs no bucket, so only a group that gets a backup is recovered.
+fn agreed_action(server: &DroppedServer, namespace: &str, copies: &[ClaimPlan]) -> Option<OperationAction> {
+    let mut action = OperationAction::Promote;
+    for copy in copies.iter().filter(|copy| copy.has_work()) {
+        match server.agreed.get(&ObjectKey::new(namespace, &copy.claim).to_string())? {
+            DataSource::Backup { .. } => action = OperationAction::Recover,
+            agreed if copy.source.time() < agreed.time() => return None,
+            _ => {}
+        }
+    }
+    Some(action)
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
-    use volume_api::inventory::{DataRole, HeldData};
-    use volume_api::volume::{LocalVolume, NODE};
-    use volume_plan::{NodeFacts, NodeReport};
+    use volume_plan::NodeFacts;
 
     use super::*;
+    use crate::takeover::forecast::tests::{AUTOMATIC, at, facts};
 
-    /// The claim `shop/data` is on `a`, and `b` has a copy from the second 1000.
-    fn facts() -> ClusterFacts {
-        let time = Timestamp::from_second(1000).unwrap();
-        let settings = json!({"standbyInterval": "10s", "promoteAfter": "1m", "maxLoss": "1m"}).to_string();
-        let annotations = json!({NODE: "a", "coracle.io/standby": settings, "pv.kubernetes.io/provisioned-by": "rancher.io/local-path"});
-        let claim = json!({"namespace": "shop", "name": "data", "uid": "1"});
-        let spec = json!({"claimRef": claim, "local": {"path": "/storage/pvc-1_shop_data"}});
-        let object = json!({"metadata": {"name": "pvc-1", "annotations": annotations}, "spec": spec, "status": {"phase": "Bound"}});
-        let mut volume = LocalVolume::of(from_value(object).unwrap()).unwrap();
-        volume.record.standby.last = Some(from_value(json!({"time": time, "node": "b"})).unwrap());
+    fn dropped(name: &str, source: Option<DataSource>) -> [DroppedServer; 1] {
+        let agreed = source.into_iter().map(|source| ("shop/data".to_owned(), source)).collect();
+        [DroppedServer { name: name.to_owned(), agreed, ..DroppedServer::default() }]
+    }
 
-        let copy = HeldData {
-            location: volume.location(),
-            role: DataRole::Copy { time },
-            stamp: None,
-            is_empty: false,
-            born: None,
-        };
-        ClusterFacts {
-            nodes: [("b".to_owned(), NodeFacts { report: NodeReport::Held(vec![copy]), ..NodeFacts::default() })]
-                .into(),
-            claims: vec![from_value(json!({"metadata": claim, "spec": {"volumeName": "pvc-1"}})).unwrap()],
-            volumes: vec![volume],
-            ..ClusterFacts::default()
-        }
+    fn outline(facts: &ClusterFacts, dropped: &[DroppedServer]) -> (Vec<OperationAction>, bool) {
+        let plan = promotions(facts, dropped);
+        (plan.operations.iter().map(|it| it.spec.action).collect(), plan.is_unfinished)
     }
 
     #[test]
-    fn a_fresh_copy_of_a_dropped_servers_volume_is_promoted_once() {
-        let plan = |facts: &ClusterFacts, name: &str, second| {
-            promotions(
-                facts,
-                &[DroppedServer { name: name.to_owned(), last_seen: Timestamp::from_second(second).ok() }],
-            )
-        };
-        let outline = |plan: PromotionPlan| (plan.operations.len(), plan.is_unfinished);
-        let mut facts = facts();
-        assert_eq!(outline(plan(&facts, "a", 1060)), (1, true));
-        assert_eq!(outline(plan(&facts, "a", 1061)), (0, false), "the copy is too old");
-        assert_eq!(outline(plan(&facts, "c", 1000)), (0, false), "the reset says nothing about that machine");
+    fn a_claim_gets_only_the_agreed_data() {
+        let facts = facts(AUTOMATIC, None, 1010);
+        let standby = |second| Some(DataSource::Standby { time: at(second) });
+        let backup = Some(DataSource::Backup { repository: String::new(), time: at(1005) });
+        assert_eq!(outline(&facts, &dropped("a", standby(1000))), (vec![OperationAction::Promote], true));
+        assert_eq!(outline(&facts, &dropped("a", backup)), (vec![OperationAction::Recover], true));
+        assert_eq!(outline(&facts, &dropped("a", standby(1001))), (vec![], false), "the copy is older than promised");
+        assert_eq!(outline(&facts, &dropped("a", None)), (vec![], false), "nobody has agreed");
+        assert_eq!(outline(&facts, &dropped("c", standby(1000))), (vec![], false), "it is on another machine");
+    }
 
-        facts.operations = plan(&facts, "a", 1000).operations;
-        assert_eq!(outline(plan(&facts, "a", 1000)), (0, true), "the promotion runs");
+    #[test]
+    fn a_copy_is_promoted_once() {
+        let mut facts = facts(AUTOMATIC, None, 1010);
+        let dropped = dropped("a", Some(DataSource::Standby { time: at(1000) }));
+        facts.operations = promotions(&facts, &dropped).operations;
+        assert_eq!(outline(&facts, &dropped), (vec![], true), "the promotion runs");
         facts.operations.clear();
         facts.nodes.get_mut("b").unwrap().is_lost = true;
-        assert_eq!(outline(plan(&facts, "a", 1000)), (0, true), "the copy is out of reach");
+        assert_eq!(outline(&facts, &dropped), (vec![], true), "the copy is out of reach");
         facts.nodes.insert("a".to_owned(), NodeFacts::default());
-        assert_eq!(outline(plan(&facts, "a", 1000)), (0, false), "the machine has joined again");
+        assert_eq!(outline(&facts, &dropped), (vec![], false), "the machine has joined again");
     }
 
     #[test]

@@ -52,10 +52,9 @@ fn take_vote_away(page: &Page, hosts: &[Host]) -> anyhow::Result<()> {
 
 fn take_over(page: &Page, second: &Host) -> anyhow::Result<()> {
     const STEP: &str = "4. Take over when the first machine fails";
-    page.run(second, STEP, 0)?;
+    page.run_all(second, STEP, 0..2)?;
     notes::until_served(second)?;
-    page.repeat(second, STEP, 1)?;
-    page.run(second, STEP, 2).map(drop)
+    page.repeat(second, STEP, 2).map(drop)
 }
 
 fn bring_back(page: &Page, first: &mut Host) -> anyhow::Result<()> {
