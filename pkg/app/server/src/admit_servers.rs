@@ -155,6 +155,7 @@ impl ClusterAdminApi for JoinApi {
             cluster,
             lineage: self.members.lineage(),
             voters: Some(self.storage().voter_ids().len()),
+            has_applications: Some(membership::unused::has_applications(&self.storage().state())),
         };
         serde_json::to_value(response).unwrap_or_default()
     }

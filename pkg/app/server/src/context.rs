@@ -36,8 +36,8 @@ pub struct ServerContext {
     /// The certificates that the Ingresses want, as this server's gateway sees them.
     pub certificate_requests: watch::Sender<Arc<acme::CertificateRequests>>,
     pub copies: Arc<membership::copied_server::CopyFindings>,
-    /// A server of another cluster that wants this one's virtual addresses.
-    pub stranger: watch::Sender<Option<IpAddr>>,
+    /// Another cluster that wants this one's virtual addresses.
+    pub conflicting_cluster: watch::Sender<Option<virtual_ip::ConflictingCluster>>,
     pub node_name: String,
     /// The addresses of the node at the start.
     pub first_ips: PerFamily<IpAddr>,
@@ -97,7 +97,7 @@ impl ServerContext {
             current_options: Arc::new(options.clone()).into(),
             controllers_pause: Arc::default(),
             copies: Arc::default(),
-            stranger: watch::Sender::default(),
+            conflicting_cluster: watch::Sender::default(),
             failed_manifests: watch::Sender::default(),
             awaited_policies: watch::Sender::default(),
             gateway_ports: watch::Sender::default(),

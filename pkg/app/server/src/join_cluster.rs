@@ -7,7 +7,7 @@ use component_base::clock::{Clock as _, SystemClock};
 use config::ServerOptions;
 use host::requirements;
 use join::ClusterClient;
-use join::protocol::{ClusterInfoResponse, KeysRequest};
+use join::protocol::KeysRequest;
 use membership::{JoiningServer, ServerAdmission, ServerDirectory, reset};
 
 /// Gets the keys of the cluster to join. Returns `None` if this server joins none, or has joined already.
@@ -18,13 +18,10 @@ pub async fn begin(options: &ServerOptions, name: &str, had_joined: bool) -> any
     if let Some(url) = options.member.server.as_deref().filter(|_| directory.has_joined())
         && let Some(token) = options.member.token.read()?
     {
-        let lineage = async {
-            let cluster = ClusterClient::find(url, &token, None).await?;
-            let info: ClusterInfoResponse = cluster.cluster_info().await?;
-            Ok(info.lineage)
-        };
+        let info = async { ClusterClient::find(url, &token, None).await?.cluster_info().await };
         let known = ClusterClient::known(url, None, pki::Pki::server_authorities_in(&data_dir.join("server/tls"))?)?;
-        reset::check_lineage(data_dir, options.reset.resync, lineage, known.has_replaced_authorities()).await?;
+        let missed_rotation = known.has_replaced_authorities();
+        reset::check_lineage(data_dir, options.reset.resync, (url, &token), info, missed_rotation).await?;
     }
     let Some(url) = options.member.server.as_deref().filter(|_| !directory.has_joined()) else {
         if directory.is_joining() {

@@ -15,6 +15,8 @@ mod backup_home;
 mod backup_leader;
 mod backups;
 mod clients;
+mod cluster_summary;
+mod conflicting_cluster;
 mod context;
 mod daemon_sets;
 mod dns_admission;
@@ -95,10 +97,12 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
         let started = Instant::now();
         host::restart::reap_earlier_children();
         let mut options = options.with_implied();
+        let addresses = VirtualAddresses::default();
+        own_cluster::announce(&options, &addresses.heartbeats).await;
         let redirection = own_cluster::follow_rejoin(&mut options)?;
         own_cluster::follow_successor(&mut options).await?;
         host::k3s_directory::refuse(&options.common.data_dir)?;
-        let addresses = VirtualAddresses::default();
+        own_cluster::follow_used_cluster(&mut options).await?;
         own_cluster::find_at_vip(&mut options, &addresses.heartbeats).await?;
         let (settings, options) = StartSettings::find(options).await?;
 
@@ -124,6 +128,7 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
             redirection.complete(&context.options.common.data_dir)?;
         }
         succession::restored::forget(&context.options.common.data_dir)?;
+        membership::giving_way::forget(&context.options.common.data_dir)?;
         store_metrics::register_all(&storage);
         let members = storage.member_ids().len();
         warn_if_even(storage.voter_ids().len());

@@ -1,19 +1,69 @@
 //! Gives a start the URL of its cluster if that comes from a command, from a recovery or from the virtual address.
+//! A server that has its cluster announces it there.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
 use anyhow::{Context as _, bail};
+use cluster_settings::SavedSettings;
 use component_base::Shutdown;
 use component_base::task::spawn;
 use config::ServerOptions;
+use config::cluster_wide::RULES;
 use join::ClusterClient;
 use join::redirection::JoinRedirection;
-use membership::ServerDirectory;
+use membership::{ServerDirectory, giving_way};
 use virtual_ip::{ClusterSearch, SearchOutcome, SearchRole};
 
+use crate::conflicting_cluster::api_url;
 use crate::{local_node, virtual_addresses};
 
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+
+/// If this server has a cluster, keeps blank servers from founding another until its `heartbeats` begin. Call it first, as
+/// any later step may take long or end the start.
+pub async fn announce(options: &ServerOptions, heartbeats: &Shutdown) {
+    let data_dir = &options.common.data_dir;
+    let has_cluster = ServerDirectory::of(data_dir).has_joined()
+        || backup::restore::half_done(data_dir).is_some()
+        || giving_way::path(data_dir).exists();
+    if !has_cluster || options.is_rehearsal {
+        return;
+    }
+
+    let flags = &options.virtual_addresses;
+    let saved = saved_vip(options).filter(|saved| flags.vip != Some(*saved));
+    for vip in flags.vip.into_iter().chain(saved) {
+        virtual_ip::announce_cluster(vip, flags.vip_interface.clone(), heartbeats.clone()).await;
+    }
+}
+
+/// The cluster's setting at the last run, which this server's own files need not have.
+fn saved_vip(options: &ServerOptions) -> Option<IpAddr> {
+    let key_file = options.encryption.secrets_encryption_key_file.as_deref();
+    let saved = SavedSettings::read(&options.common.data_dir, key_file).ok()??;
+    saved.record.values(&RULES).get("vip")?.texts.first()?.parse().ok()
+}
+
+/// After this server's unused cluster has given way, makes this start a join of the other one. Like a wait for a quorum, the
+/// wait for that cluster has no limit.
+pub async fn follow_used_cluster(options: &mut ServerOptions) -> anyhow::Result<()> {
+    let Some(url) = giving_way::resume(&options.common.data_dir).await? else { return Ok(()) };
+    // `coracle machine rejoin` may have named another cluster since.
+    if JoinRedirection::is_pending(&options.common.data_dir)? {
+        return Ok(());
+    }
+
+    let file = giving_way::path(&options.common.data_dir);
+    let way_out = format!("to found a new cluster instead, remove {} and restart", file.display());
+    tracing::info!(url, "joining the cluster at the virtual IP; {way_out}");
+    let failed = || format!("this server has given way to the cluster at {url}; {way_out}");
+    let token = options.member.token.read()?.ok_or(join::Error::TokenNeeded).with_context(failed)?;
+    while !ClusterClient::is_open_to_server(&url, &token).await.with_context(failed)? {
+        tokio::time::sleep(PAUSE).await;
+    }
+    options.member.server = Some(url);
+    Ok(())
+}
 
 /// Gives this start the URL and the token of `coracle machine rejoin`.
 pub fn follow_rejoin(options: &mut ServerOptions) -> Result<Option<JoinRedirection>, join::Error> {
@@ -41,7 +91,7 @@ pub async fn follow_successor(options: &mut ServerOptions) -> Result<(), success
 pub async fn find_at_vip(options: &mut ServerOptions, heartbeats: &Shutdown) -> anyhow::Result<()> {
     let Some(vip) = options.virtual_addresses.vip else { return Ok(()) };
     let Some(role) = role(options, vip).await? else { return Ok(()) };
-    let url = format!("https://{}", SocketAddr::new(vip, options.api.https_listen_port));
+    let url = api_url(vip, options.api.https_listen_port);
     options.member.server = None;
 
     let opened = ClusterSearch::open(vip, options.virtual_addresses.vip_interface.as_deref(), role).await;

@@ -1,7 +1,5 @@
 //! Machines that claim this server's place: a copy of it, or a server of another cluster at its virtual address.
 
-use std::net::SocketAddr;
-
 use admin_api::problem::{Problem, area};
 use agent::checked_node::CheckedNode;
 use failover::node_faults::DUPLICATE_MACHINE;
@@ -9,30 +7,17 @@ use host::service;
 use membership::copied_server::{CopyRefusal, REPORT_INTERVAL, report_copy};
 use storage::Storage;
 
-use crate::addresses;
-use crate::context::{ServerContext, TOKEN_FILE};
+use crate::context::ServerContext;
+use crate::{addresses, conflicting_cluster};
 
 pub fn problems(context: &ServerContext) -> Vec<Problem> {
     let name = &context.node_name;
-    let options = context.current_options();
     let mut problems = Vec::new();
     if let Some(copy) = context.copies.copy() {
         let message = format!("server {name}: the machine at {} is refused as a copy of it", host_of(&copy));
         problems.push(Problem::new(area::SERVERS, DUPLICATE_MACHINE, name, message, &copy_remedy(context)));
     }
-
-    let flags = &options.virtual_addresses;
-    let address = flags.vip.or(flags.load_balancer_addresses.first().map(|range| *range.start()));
-    if let Some((address, stranger)) = address.zip(*context.stranger.borrow()) {
-        let message = format!("{address}: another cluster answers at this address, with a server at {stranger}");
-        let remedy = format!(
-            "If that server belongs to this cluster, run `coracle machine rejoin --server https://{} --token TOKEN` on it, \
-             with the token from {} of {name}. Otherwise give one of the clusters another address.",
-            SocketAddr::new(*context.advertised.borrow(), options.api.https_listen_port),
-            options.common.data_dir.join(TOKEN_FILE).display()
-        );
-        problems.push(Problem::new(area::NETWORK, "OtherCluster", "", message, &remedy));
-    }
+    problems.extend(conflicting_cluster::problem(context));
     problems
 }
 

@@ -22,8 +22,8 @@ use crate::settings::SettingsFollower;
 use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
 use crate::{
-    addons, backup_leader, backups, clients, daemon_sets, dns_service, elected_loops, ingress, keys, kubelet_checks,
-    kubelet_routes, local_node, monitoring, moves, readiness, remove_deleted_servers, rivals,
+    addons, backup_leader, backups, clients, conflicting_cluster, daemon_sets, dns_service, elected_loops, ingress,
+    keys, kubelet_checks, kubelet_routes, local_node, monitoring, moves, readiness, remove_deleted_servers, rivals,
 };
 
 /// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
@@ -80,6 +80,7 @@ impl RunningServer<'_> {
             biased;
             signal = &mut signal => signal.map(|()| false),
             refused = rivals::wait_until_refused(self.context, self.storage) => refused.map(|()| true),
+            yielded = conflicting_cluster::wait_until_given_way(self.context, self.storage) => yielded.map(|()| true),
             removed = wait_until_removed(self.storage) => Err(removed.into()),
             outcome = self.start(node, started) => outcome.or_else(|error| self.retry_with_newer_settings(error)).map(|()| true),
         };

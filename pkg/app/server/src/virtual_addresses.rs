@@ -1,6 +1,7 @@
 //! The addresses that one server has at a time: that of all servers, and those for Services of type LoadBalancer.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 use virtual_ip::HolderEligibility;
 
 use crate::clients;
+use crate::cluster_summary::SummarySource;
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
 
@@ -35,14 +37,19 @@ pub async fn check(options: &ServerOptions, node_ips: &PerFamily<IpAddr>) -> any
     }
 
     flags.check(options, node_ips)?;
-    let first = flags.load_balancer_addresses.first().map(|range| *range.start());
-    let Some(address) = flags.vip.or(first) else { return Ok(()) };
+    let Some(address) = first_address(options) else { return Ok(()) };
     if !rustix::process::geteuid().is_root() {
         bail!("--vip and --load-balancer-addresses change network interfaces and need root; use sudo");
     }
     let found = virtual_ip::find_link(&Netlink::open()?, address, flags.vip_interface.as_deref()).await;
     let flag = if flags.vip.is_some() { "--vip" } else { "--load-balancer-addresses" };
     found.map(drop).with_context(|| format!("{flag} {address}"))
+}
+
+/// The address by which the servers know each other on the link.
+pub fn first_address(options: &ServerOptions) -> Option<IpAddr> {
+    let flags = &options.virtual_addresses;
+    flags.vip.or(flags.load_balancer_addresses.first().map(|range| *range.start()))
 }
 
 /// This server's part in holding the addresses.
@@ -69,13 +76,23 @@ impl VirtualAddresses {
         let flags = &options.virtual_addresses;
         self.can_hand_over.send_replace(false);
         self.heartbeats.trigger();
-        context.stranger.send_replace(None);
+        context.conflicting_cluster.send_replace(None);
+        let summary = Arc::new(SummarySource::new(storage.clone(), &options.common.data_dir, first_address(&options)));
+        shutdown.spawn_until_triggered(save_age_when_ready(summary.clone(), server.clone()));
+        // A server without an API sends no heartbeats.
+        if let Some(vip) = flags.vip.filter(|_| options.disable_apiserver) {
+            shutdown.spawn(virtual_ip::announce_cluster(vip, flags.vip_interface.clone(), shutdown.clone()));
+        }
         if !flags.is_used() || options.disable_apiserver || flags.check(&options, &context.node_ips.borrow()).is_err() {
             return;
         }
+        let fitness = self.fitness.subscribe();
+        let member = storage.clone();
         let config = virtual_ip::Config {
             cluster: storage.cluster_id(),
-            stranger: context.stranger.clone(),
+            summary: Arc::new(move || summary.summary(fitness.borrow().has_api)),
+            has_left_cluster: Arc::new(move || member.is_removed()),
+            conflicting_cluster: context.conflicting_cluster.clone(),
             fitness: self.fitness.subscribe(),
             can_hand_over: self.can_hand_over.clone(),
             has_others: !storage.is_alone(),
@@ -102,6 +119,11 @@ impl VirtualAddresses {
             tracing::warn!("no other server has taken the virtual IPs in time");
         }
     }
+}
+
+async fn save_age_when_ready(summary: Arc<SummarySource>, server: apiserver::Server) {
+    server.becomes_ready(true).await;
+    summary.save_age();
 }
 
 async fn follow_fitness(

@@ -6,18 +6,20 @@
 //! It must not know HTTP, nor flags beyond their names in messages. Start reading at [`members`].
 
 pub mod copied_server;
+pub mod departure;
 pub mod former_tokens;
+pub mod giving_way;
 mod joining_server;
 pub mod members;
 mod quorum;
 pub mod reset;
 mod server_directory;
 mod start_error;
-mod unused;
+pub mod unused;
 
 pub use joining_server::{JoiningServer, RequestMembership, ServerAdmission};
 pub use members::{Error, Members};
-pub use quorum::{removal, wait_for_others, wait_until_removed, warn_if_even};
-pub use raft::offline::{owner as store_owner, read as read_store};
+pub use quorum::{recorded_verdict, removal, wait_for_others, wait_until_removed, warn_if_even};
+pub use raft::offline::{StoreOwner, owner as store_owner};
 pub use server_directory::ServerDirectory;
 pub use start_error::StartError;

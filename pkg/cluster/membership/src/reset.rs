@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use backup::restore::{self, RESET_FLAG, ReplacedDataDir, SETTINGS};
 use component_base::clock::{Clock as _, SystemClock};
-use join::protocol::{ClusterLineage, SharedSettings, settings};
+use join::protocol::{ClusterInfoResponse, ClusterLineage, SharedSettings, settings};
 use raft::offline::{self, StoreOwner};
 
+use crate::departure::{self, Departure};
 use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
-use crate::unused::is_unused;
+use crate::unused::{self, StoreContents};
 
 /// How long the cluster may take to identify itself. A start does not depend on it.
 const LINEAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,7 +66,7 @@ pub fn forget_snapshot_settings(data_dir: &Path) {
     }
 }
 
-fn remove_file(file: &Path) -> Result<(), StartError> {
+pub(crate) fn remove_file(file: &Path) -> Result<(), StartError> {
     match std::fs::remove_file(file) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StartError::file(file, error)),
         _ => Ok(()),
@@ -77,16 +78,17 @@ pub fn describe_aside(aside: Option<&ReplacedDataDir>) -> String {
     let Some(aside) = aside else { return String::new() };
     let removed: Vec<_> = aside.removed.iter().map(|removed| removed.display().to_string()).collect();
     let removed = if removed.is_empty() { String::new() } else { format!(" (removed {})", removed.join(", ")) };
-    format!("; the old data is in {}{removed}", aside.path.display())
+    format!("; the old data is in {0}{removed}, and `coracle recover {0}` brings it back", aside.path.display())
 }
 
-/// Compares this server's data, if it has any, with the cluster that it is told to join. Data that does not belong
-/// there is an error, or is moved aside with `resync` or if it is unused, so that the server joins again. If the cluster does not answer,
-/// the start continues: the cluster may need this server to answer.
+/// Compares this server's data, if it has any, with the cluster at `url`. Data that does not belong there is an error, or is
+/// moved aside with `resync` or if it is unused, so that the server joins again. If nobody or a stranger answers, the start
+/// continues: the server's own cluster may need it for a quorum.
 pub async fn check_lineage(
     data_dir: &Path,
     resync: bool,
-    lineage: impl Future<Output = Result<ClusterLineage, join::Error>>,
+    (url, token): (&str, &str),
+    info: impl Future<Output = Result<ClusterInfoResponse, join::Error>>,
     missed_rotation: impl Future<Output = bool>,
 ) -> Result<(), StartError> {
     if !ServerDirectory::of(data_dir).has_joined() {
@@ -95,33 +97,77 @@ pub async fn check_lineage(
     let Some(own) = offline::owner(&data_dir.join("server/db"))? else { return Ok(()) };
     let limit = if resync { RESYNC_TIMEOUT } else { LINEAGE_TIMEOUT };
     let (answer, missed_rotation) =
-        tokio::join!(tokio::time::timeout(limit, lineage), tokio::time::timeout(limit, missed_rotation));
+        tokio::join!(tokio::time::timeout(limit, info), tokio::time::timeout(limit, missed_rotation));
     let missed_rotation = missed_rotation.unwrap_or(false);
-    let cluster = match answer
+    let ClusterInfoResponse { lineage: cluster, has_applications, .. } = match answer
         .map_or_else(|_| Err("no answer in time".to_owned()), |answer| answer.map_err(|error| error.to_string()))
     {
-        Ok(cluster) => cluster,
+        Ok(info) => info,
         Err(_) if missed_rotation => return Err(StartError::MissedRotation),
         Err(error) => {
             tracing::info!(error, "cannot compare this server's data with the cluster of --server; starting with it");
             return Ok(());
         }
     };
-    // `--server` may still name the server from which this one has taken over. That one stops when they meet.
-    let was_reset = restore::left_over(data_dir).iter().any(|old| old.starts_with(data_dir.join("server")));
-    if was_reset && !resync && cluster.cluster.is_some_and(|theirs| own.earlier.contains(&theirs)) {
-        return Ok(());
-    }
     let outdated =
         missed_rotation.then_some("the cluster's certificate authorities were replaced while this server was away");
     let Some(reason) = why_not_a_member(&own, &cluster).or(outdated) else { return Ok(()) };
-    let is_stranger = own.cluster.is_some_and(|id| Some(id) != cluster.cluster && !cluster.earlier.contains(&id));
-    if !(resync || is_stranger && is_unused(data_dir).await) {
-        return Err(StartError::ForeignData(reason));
-    }
-    let aside = restore::set_aside(data_dir, SystemClock.wall().as_secs())?;
+
+    let is_stranger = !departure::are_related(&own, &cluster);
+    let contents = if is_stranger { StoreContents::read(data_dir).await } else { None };
+    let names_cluster = pki::JoinToken::parse(token)?.ca_hash.is_some();
+    let peers = contents.as_ref().map_or(&[][..], |contents| &contents.peers);
+    let departure = Departure {
+        own: &own,
+        has_applications: contents.as_ref().is_none_or(|contents| contents.has_applications),
+        destination: &cluster,
+        destination_has_applications: has_applications,
+        is_chosen: resync && names_cluster && departure::is_distinct(data_dir, peers, url, token),
+    };
+    let is_unused = contents.is_some_and(|contents| contents.is_unused);
+    let aside = match plan_start(departure, StartRequest { resync, names_cluster, is_unused }) {
+        StartPlan::Refuse => {
+            if own.cluster.is_some_and(|id| cluster.earlier.contains(&id)) {
+                offline::record_verdict(&data_dir.join("server/db"), &raft::Verdict::Replaced)?;
+            }
+            return Err(StartError::ForeignData(reason));
+        }
+        StartPlan::KeepData(why) => {
+            tracing::warn!(url, "starting with this server's own data, and not joining the cluster of --server: {why}");
+            return Ok(());
+        }
+        StartPlan::Join if is_unused => unused::set_aside(data_dir)?,
+        StartPlan::Join => restore::set_aside(data_dir, SystemClock.wall().as_secs())?,
+    };
     tracing::warn!(reason, "joining again{}", describe_aside(Some(&aside)));
     Ok(())
+}
+
+#[derive(Clone, Copy)]
+struct StartRequest {
+    resync: bool,
+    /// The token has the hash of that cluster's CA. With a short one, whoever has the address can answer.
+    names_cluster: bool,
+    is_unused: bool,
+}
+
+/// What a server does that is no member of the cluster of `--server`.
+#[derive(Debug, PartialEq, Eq)]
+enum StartPlan {
+    Join,
+    /// It starts as a member of its own cluster, for this reason.
+    KeepData(String),
+    Refuse,
+}
+
+fn plan_start(departure: Departure<'_>, request: StartRequest) -> StartPlan {
+    let is_stranger = !departure::are_related(departure.own, departure.destination);
+    match departure.check() {
+        Err(error) => StartPlan::KeepData(error.to_string()),
+        Ok(()) if request.resync || request.is_unused => StartPlan::Join,
+        Ok(()) if is_stranger && !request.names_cluster => StartPlan::KeepData("that is another cluster".to_owned()),
+        Ok(()) => StartPlan::Refuse,
+    }
 }
 
 /// Why a server with this data is no member of the cluster.
@@ -168,15 +214,46 @@ mod tests {
     }
 
     #[test]
+    fn a_server_with_applications_starts_whoever_has_the_address() {
+        let own = StoreOwner { member: 1, cluster: Some(7), earlier: vec![6] };
+        let plan = |id, earlier: &[u64], has_applications, request| {
+            let destination =
+                &ClusterLineage { cluster: Some(id), earlier: earlier.to_vec(), ..ClusterLineage::default() };
+            let destination_has_applications = Some(has_applications);
+            let departure = Departure {
+                own: &own,
+                has_applications: true,
+                destination,
+                destination_has_applications,
+                is_chosen: false,
+            };
+            plan_start(departure, request)
+        };
+        let usual = StartRequest { resync: false, names_cluster: false, is_unused: false };
+        let [named, resync] = [StartRequest { names_cluster: true, ..usual }, StartRequest { resync: true, ..usual }];
+
+        for request in [usual, named, resync] {
+            assert!(matches!(plan(9, &[], false, request), StartPlan::KeepData(_)), "an empty cluster");
+            assert!(matches!(plan(6, &[], true, request), StartPlan::KeepData(_)), "an older timeline");
+        }
+        assert!(matches!(plan(9, &[], true, usual), StartPlan::KeepData(_)), "a used stranger");
+        assert_eq!(plan(9, &[], true, named), StartPlan::Refuse);
+        assert_eq!(plan(9, &[], true, resync), StartPlan::Join);
+        assert_eq!(plan(8, &[7, 6], true, usual), StartPlan::Refuse, "a newer timeline");
+        assert_eq!(plan(8, &[7, 6], false, resync), StartPlan::Join);
+    }
+
+    #[test]
     fn kept_and_removed_data_is_named() {
         let aside = |removed: &[&str]| ReplacedDataDir {
             path: "/d/server-old-9".into(),
             removed: removed.iter().map(Into::into).collect(),
         };
         assert_eq!(describe_aside(None), "");
-        assert_eq!(describe_aside(Some(&aside(&[]))), "; the old data is in /d/server-old-9");
+        let text = describe_aside(Some(&aside(&[])));
+        assert_eq!(text, "; the old data is in /d/server-old-9, and `coracle recover /d/server-old-9` brings it back");
         let text = describe_aside(Some(&aside(&["/d/server-old-8"])));
-        assert_eq!(text, "; the old data is in /d/server-old-9 (removed /d/server-old-8)");
+        assert!(text.starts_with("; the old data is in /d/server-old-9 (removed /d/server-old-8), and"), "{text}");
     }
 
     #[test]

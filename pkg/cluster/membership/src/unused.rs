@@ -1,11 +1,16 @@
 //! Recognizes the cluster that a server has begun by itself, and that nobody has used. `install.sh` starts such a cluster
-//! on a machine that lacks its `server` yet.
+//! on a machine that lacks its `server` yet, and so does a reinstalled server that finds nobody at its virtual IP.
 
 use std::path::Path;
 
-use backup::restore;
+use backup::restore::{self, ReplacedDataDir, StoreState};
+use component_base::clock::{Clock as _, SystemClock};
+use component_base::durable;
 use component_base::task::spawn_blocking;
 use raft::offline;
+use storage::Storage;
+
+use crate::start_error::StartError;
 
 /// A new cluster has objects below these keys. None of them runs a program or has a volume.
 const OF_NEW_CLUSTERS: &str = "\
@@ -16,28 +21,67 @@ const OF_NEW_CLUSTERS: &str = "\
     core/secrets/kube-system/ core/services/kube-system/ core/nodes/";
 const SINGLE_OBJECTS: [&str; 2] = ["core/namespaces/default", "core/services/default/kubernetes"];
 
-/// False in any doubt, and if setting the data aside would push out older data.
-pub(crate) async fn is_unused(data_dir: &Path) -> bool {
-    let db = data_dir.join("server/db");
-    let Ok(Ok(store)) = spawn_blocking(move || offline::read(&db)).await else { return false };
-
-    let keys = store.state.range(b"/registry/", None).map(|record| String::from_utf8_lossy(record.key()).into_owned());
-    let is_first = store.owner.earlier.is_empty() && restore::left_over(data_dir).is_empty();
-    if !is_first || store.learner || !store.others.is_empty() {
-        return false;
-    }
-    first_sign_of_use(keys).inspect(|key| tracing::info!(key, "this server's own cluster has been used")).is_none()
+/// What the store of a stopped server has in it.
+pub struct StoreContents {
+    pub has_applications: bool,
+    /// See [`is_unused`].
+    pub is_unused: bool,
+    /// The addresses of the other servers.
+    pub peers: Vec<String>,
 }
 
-fn first_sign_of_use(mut keys: impl Iterator<Item = String>) -> Option<String> {
+impl StoreContents {
+    /// `None` if the store is damaged, or its server runs.
+    pub async fn read(data_dir: &Path) -> Option<Self> {
+        let db = data_dir.join("server/db");
+        let store = spawn_blocking(move || offline::read(&db)).await.ok()?.ok()?;
+        let is_only_founder = store.owner.earlier.is_empty() && !store.learner && store.others.is_empty();
+        Some(Self {
+            has_applications: has_applications(&store.state),
+            is_unused: is_only_founder && !shows_use(keys_of(&store.state)),
+            peers: store.others.into_iter().map(|other| other.address).collect(),
+        })
+    }
+}
+
+/// Whether the cluster has one machine and no applications, and was never reset or restored.
+pub fn is_unused(storage: &Storage) -> bool {
+    let is_only_founder =
+        storage.earlier_clusters().is_empty() && storage.is_alone() && storage.member_ids().len() == 1;
+    is_only_founder && !shows_use(keys_of(&storage.state()))
+}
+
+/// Whether the state has an object that neither a new cluster nor a further machine brings with it.
+pub fn has_applications(state: &StoreState) -> bool {
+    keys_of(state).any(|key| !is_of_new_clusters(&key))
+}
+
+/// Sets an unused cluster aside. It must not push out older data, so that gets a name under which it stays.
+pub(crate) fn set_aside(data_dir: &Path) -> Result<ReplacedDataDir, StartError> {
+    for older in restore::left_over(data_dir) {
+        let kept = data_dir.join(format!("kept-{}", older.file_name().unwrap_or_default().display()));
+        durable::rename(&older, &kept).map_err(|cause| StartError::file(&older, cause))?;
+    }
+    Ok(restore::set_aside(data_dir, SystemClock.wall().as_secs())?)
+}
+
+/// The keys of all objects, without their common prefix.
+fn keys_of(state: &StoreState) -> impl Iterator<Item = String> {
+    const OBJECTS: &[u8] = b"/registry/";
+    state.range(OBJECTS, None).map(|record| String::from_utf8_lossy(&record.key()[OBJECTS.len()..]).into_owned())
+}
+
+fn is_of_new_clusters(key: &str) -> bool {
+    OF_NEW_CLUSTERS.split(' ').any(|prefix| key.starts_with(prefix))
+        || SINGLE_OBJECTS.contains(&key)
+        || key.ends_with("/kube-root-ca.crt")
+}
+
+fn shows_use(mut keys: impl Iterator<Item = String>) -> bool {
     let mut nodes = 0;
-    keys.find(|key| {
-        let Some(key) = key.strip_prefix("/registry/") else { return false };
+    keys.any(|key| {
         nodes += usize::from(key.starts_with("core/nodes/"));
-        let is_usual = OF_NEW_CLUSTERS.split(' ').any(|prefix| key.starts_with(prefix))
-            || SINGLE_OBJECTS.contains(&key)
-            || key.ends_with("/kube-root-ca.crt");
-        !is_usual || nodes > 1 || key.ends_with(".node-identity.coracle")
+        !is_of_new_clusters(&key) || nodes > 1 || key.ends_with(".node-identity.coracle")
     })
 }
 
@@ -49,7 +93,7 @@ mod tests {
     fn any_work_data_or_further_machine_is_a_use() {
         let is_used = |more: &str| {
             let keys = ["core/nodes/a", "core/namespaces/default", more];
-            first_sign_of_use(keys.iter().map(|key| format!("/registry/{key}"))).is_some()
+            shows_use(keys.into_iter().map(str::to_owned))
         };
         assert!(!is_used("core/configmaps/default/kube-root-ca.crt"));
         for key in [

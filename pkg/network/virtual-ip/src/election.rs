@@ -4,7 +4,7 @@
 //! packets while another server is sound. No quorum is needed:
 //! each side of a partition has a holder, and the one with fewer followers yields when they meet again.
 //!
-//! Servers of another cluster have no part in it. While one cluster has the addresses, the other elects no holder.
+//! Servers of another cluster have no part in it. Of two clusters, only one elects a holder; see `precedence`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use reachability::ConnectivityRank;
 use tokio::time::Instant;
 
 use crate::heartbeat::Heartbeat;
+use crate::precedence::{ClusterSummary, ConflictingCluster, Precedence};
 
 /// Between two heartbeats of a server.
 pub const INTERVAL: Duration = Duration::from_millis(200);
@@ -73,8 +74,8 @@ impl Election {
         }
         self.peers.retain(|mac, (_, at)| *mac != beat.from && now < *at + MEMORY);
         self.strangers.retain(|mac, (_, at)| *mac != beat.from && now < *at + MEMORY);
-        if beat.cluster.zip(self.own.cluster).is_some_and(|(theirs, ours)| theirs != ours) {
-            if beat.group == self.own.group && self.strangers.len() < PEERS_MAX {
+        if self.is_stranger(&beat) {
+            if self.strangers.len() < PEERS_MAX {
                 self.strangers.insert(beat.from, (beat, now));
             }
             return false;
@@ -114,9 +115,14 @@ impl Election {
         true
     }
 
-    /// The cluster that has the addresses keeps them, also while its only server restarts. If both have them, as after
-    /// a partition, the larger one does.
+    /// A cluster yields at once to one that comes before it. Between equals, the one that has the addresses keeps them, also
+    /// while its only server restarts. If both have them, as after a partition, the larger one does.
     fn yields_to_other_cluster(&mut self, now: Instant) -> bool {
+        if self.strangers_within(MEMORY).any(|beat| self.precedence_over(beat.cluster).yields() == Some(true)) {
+            self.outranked_since = None;
+            return true;
+        }
+
         let has_them = self.living().any(|beat| beat.holds() && !beat.defers);
         let memory = if has_them { SILENCE } else { MEMORY };
         let claim_of = |cluster: Option<u64>| {
@@ -124,8 +130,10 @@ impl Election {
             (!servers().any(|beat| beat.defers), servers().count(), cluster)
         };
         let own = (has_them, self.living().count(), self.own.cluster);
-        let is_outranked =
-            self.strangers_within(memory).any(|beat| beat.holder.is_some() && claim_of(beat.cluster) > own);
+        let is_outranked = self
+            .strangers_within(memory)
+            .filter(|beat| self.precedence_over(beat.cluster).yields().is_none())
+            .any(|beat| beat.holder.is_some() && claim_of(beat.cluster) > own);
 
         // A new holder needs a moment to notice that the addresses are in use.
         self.outranked_since = is_outranked.then(|| self.outranked_since.unwrap_or(now));
@@ -136,10 +144,37 @@ impl Election {
         self.strangers.values().filter(move |(_, at)| self.decided_at < *at + silence).map(|(beat, _)| beat)
     }
 
-    /// A living server of another cluster that wants the same addresses. Only one server of this cluster reports it.
-    pub fn stranger_to_report(&self) -> Option<&Heartbeat> {
-        let stranger = self.strangers_within(SILENCE_WITH_LOSS).next()?;
-        self.living().all(|beat| beat.cluster.is_none() || beat.from <= self.own.from).then_some(stranger)
+    fn precedence_over(&self, cluster: Option<u64>) -> Precedence {
+        let theirs = self.strangers_within(MEMORY).filter(|beat| beat.cluster == cluster);
+        Precedence::between(summary_of(self.living()), summary_of(theirs))
+    }
+
+    /// Whether the heartbeat is the first one of a server of another cluster, as far as this server remembers.
+    pub fn is_new_stranger(&self, beat: &Heartbeat) -> bool {
+        self.is_stranger(beat) && self.strangers_within(SILENCE).all(|known| known.from != beat.from)
+    }
+
+    fn is_stranger(&self, beat: &Heartbeat) -> bool {
+        beat.group == self.own.group && beat.cluster.zip(self.own.cluster).is_some_and(|(theirs, ours)| theirs != ours)
+    }
+
+    /// A living cluster that wants the same addresses. Of several, it is one to which this cluster yields.
+    pub fn conflicting_cluster(&self) -> Option<ConflictingCluster> {
+        let clusters = self.strangers_within(SILENCE_WITH_LOSS).map(|beat| beat.cluster);
+        let cluster = clusters.max_by_key(|cluster| self.precedence_over(*cluster).yields())?;
+        let theirs = Vec::from_iter(self.strangers_within(SILENCE_WITH_LOSS).filter(|beat| beat.cluster == cluster));
+        let precedence = self.precedence_over(cluster);
+        let is_first_ready = match precedence {
+            Precedence::Theirs(_) => theirs.iter().any(|beat| beat.fitness.has_api),
+            _ => self.living().any(|beat| beat.fitness.has_api),
+        };
+        Some(ConflictingCluster {
+            id: cluster?,
+            servers: theirs.iter().map(|beat| beat.addresses[0].or(beat.addresses[1]).unwrap_or(beat.group)).collect(),
+            precedence,
+            is_first_ready,
+            is_reported_here: self.living().all(|beat| beat.cluster.is_none() || beat.from <= self.own.from),
+        })
     }
 
     /// A greater one is better. All servers must agree on the best one, so standings count only if all know them.
@@ -186,12 +221,17 @@ impl Election {
     }
 }
 
+fn summary_of<'a>(servers: impl Iterator<Item = &'a Heartbeat>) -> Option<ClusterSummary> {
+    servers.filter_map(|beat| beat.summary).reduce(ClusterSummary::merge)
+}
+
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
     use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
+    use crate::precedence::ClusterUse;
 
     const ALL: &[&[usize]] = &[&[0, 1, 2]];
 
@@ -331,8 +371,9 @@ mod tests {
         for is_orderly in [true, false] {
             let mut link = beside_a_stranger();
             assert_eq!(link.run(ALL, 50), [0]);
-            let reported: Vec<_> = link.0.iter().map(|it| it.stranger_to_report().map(|beat| beat.from.0[0])).collect();
-            assert_eq!(reported, [None, Some(3), Some(1)]);
+            let reported: Vec<_> = link.0.iter().map(|it| it.conflicting_cluster().unwrap()).collect();
+            let reported = Vec::from_iter(reported.iter().map(|it| (it.id, it.servers.len(), it.is_reported_here)));
+            assert_eq!(reported, [(2, 1, false), (2, 1, true), (1, 2, true)]);
 
             link.0[0].own.fitness.is_leaving = is_orderly;
             link.run(ALL, 1);
@@ -347,6 +388,45 @@ mod tests {
         assert_eq!(link.run(&[&[0, 1], &[2]], 20), [0, 2]);
         assert_eq!(link.run(ALL, 30), [0]);
         assert_eq!(link.run(&[&[2]], 70), [2], "the other cluster is gone");
+    }
+
+    /// The last server has founded a cluster while the others were off, and has the addresses.
+    fn after_a_blank_start(real: Option<ClusterUse>, blank: ClusterUse) -> Link {
+        let mut link = beside_a_stranger();
+        let summary = |origin, usage| Some(ClusterSummary { usage, origin, timeline: 0, since: Some(origin) });
+        link.0[2].own.summary = summary(2, Some(blank));
+        assert_eq!(link.run(&[&[2]], 70), [2]);
+        for server in &mut link.0[..2] {
+            *server = Election::new(Heartbeat { holder: None, summary: summary(1, real), ..server.own }, true, link.1);
+        }
+        link
+    }
+
+    #[test]
+    fn a_cluster_that_was_founded_blank_returns_the_addresses_even_to_a_server_without_a_quorum() {
+        for blank in [ClusterUse::Unused, ClusterUse::Applications] {
+            for (real, running) in [(Some(ClusterUse::Applications), &[0, 1, 2][..]), (None, &[1, 2])] {
+                let mut link = after_a_blank_start(real, blank);
+                assert!(link.run(&[running], 1).is_empty(), "{blank:?}");
+                assert_eq!(link.run(&[running], 6), [1], "{blank:?}");
+                assert!(link.run(&[&[2]], 50).is_empty(), "the real servers restart");
+                assert_eq!(link.run(&[&[2]], 20), [2], "they are gone");
+            }
+        }
+    }
+
+    #[test]
+    fn a_cluster_that_comes_second_does_not_delay_a_failover() {
+        let mut link = after_a_blank_start(Some(ClusterUse::Applications), ClusterUse::Applications);
+        assert_eq!(link.run(ALL, 50), [1]);
+        assert_eq!(link.run(&[&[0, 2]], 6), [0]);
+    }
+
+    #[test]
+    fn an_unused_cluster_returns_the_addresses_to_servers_of_an_earlier_version() {
+        let mut link = after_a_blank_start(None, ClusterUse::Unused);
+        link.0[..2].iter_mut().for_each(|server| server.own.summary = None);
+        assert_eq!(link.run(ALL, 7), [1]);
     }
 
     #[test]

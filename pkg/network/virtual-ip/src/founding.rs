@@ -12,8 +12,9 @@ use crate::heard::NeighborMessage;
 use crate::heartbeat::{ETHERTYPE, Heartbeat};
 
 pub const ROUND: Duration = Duration::from_millis(100);
-/// The silent rounds before a server founds a cluster.
-pub const ROUNDS: u32 = 20;
+/// The silent rounds before a server founds a cluster. A server with data that ends at each start is heard only then, and
+/// its service waits five seconds before the next one.
+const ROUNDS: u32 = 70;
 /// The same for a server that cannot join, and so only looks for a running cluster.
 const ROUNDS_ALONE: u32 = 3;
 /// The same after a sign of another server, which may be restarting.
@@ -43,6 +44,8 @@ pub struct FoundingBid {
     pub group: IpAddr,
     /// The sender is founding the cluster.
     pub has_won: bool,
+    /// The sender has a cluster already. Version 0.5.0 takes it for a founder, and waits for as long as it hears it.
+    pub has_data: bool,
 }
 
 impl FoundingBid {
@@ -51,21 +54,23 @@ impl FoundingBid {
             IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
             IpAddr::V6(address) => address.octets(),
         };
-        [&[0xff; 6][..], &self.from.0, &ETHERTYPE.to_be_bytes(), MAGIC, &group, &[u8::from(self.has_won)]].concat()
+        let flags = [self.has_won, self.has_data].map(u8::from);
+        [&[0xff; 6][..], &self.from.0, &ETHERTYPE.to_be_bytes(), MAGIC, &group, &flags].concat()
     }
 
     pub fn read(frame: &[u8]) -> Option<Self> {
         let (from, rest) = frame.get(6..)?.split_first_chunk()?;
         let rest = rest.strip_prefix(&ETHERTYPE.to_be_bytes())?.strip_prefix(MAGIC)?;
         let (group, rest) = rest.split_first_chunk::<16>()?;
-        Some(Self { from: Mac(*from), group: Ipv6Addr::from(*group).to_canonical(), has_won: *rest.first()? != 0 })
+        let (has_won, has_data) = (*rest.first()? != 0, rest.get(1) == Some(&1));
+        Some(Self { from: Mac(*from), group: Ipv6Addr::from(*group).to_canonical(), has_won, has_data })
     }
 }
 
 pub struct FoundingDecision {
     own: FoundingBid,
     rounds_left: u32,
-    /// A heartbeat has arrived in this round.
+    /// A server with data was heard in this round.
     hears_cluster: bool,
     /// A server that has heard a cluster never founds one.
     knows_cluster: bool,
@@ -75,7 +80,7 @@ pub struct FoundingDecision {
 impl FoundingDecision {
     pub fn new(from: Mac, group: IpAddr, role: SearchRole) -> Self {
         Self {
-            own: FoundingBid { from, group, has_won: false },
+            own: FoundingBid { from, group, has_won: false, has_data: false },
             rounds_left: if role == SearchRole::Founder { ROUNDS_ALONE } else { ROUNDS },
             hears_cluster: false,
             knows_cluster: role == SearchRole::Joiner,
@@ -88,8 +93,13 @@ impl FoundingDecision {
         (!self.knows_cluster).then_some(self.own)
     }
 
-    /// Returns whether this server waits for the sender.
+    /// Returns whether this server waits for the sender to found the cluster.
     pub fn hear_bid(&mut self, bid: &FoundingBid) -> bool {
+        if bid.has_data {
+            self.hears_cluster |= bid.group == self.own.group;
+            return false;
+        }
+
         let is_better = bid.group == self.own.group && (bid.has_won || bid.from > self.own.from);
         if is_better {
             self.rounds_left = ROUNDS_AFTER_SIGN;
@@ -202,7 +212,7 @@ mod tests {
             (1..1000).find(|_| decision.end_round() == Some(SearchOutcome::Vacant))
         };
         let elsewhere = Heartbeat::new(other, [192, 0, 2, 11].into());
-        let bid = FoundingBid { from: other, group: VIP, has_won: true };
+        let bid = FoundingBid { from: other, group: VIP, has_won: true, has_data: false };
         let user = NeighborMessage { by: other, sender: Some(VIP), question: None };
 
         assert_eq!(rounds(SearchRole::Founder, &|_| {}), Some(ROUNDS_ALONE));
@@ -212,5 +222,19 @@ mod tests {
         assert_eq!(rounds(SearchRole::Either, &|it| assert!(it.hear_bid(&bid))), Some(ROUNDS_AFTER_SIGN));
         assert_eq!(rounds(SearchRole::Either, &|it| it.hear_neighbour(&user)), Some(ROUNDS_AFTER_SIGN));
         assert_eq!(Heartbeat::read(&bid.frame()), None);
+    }
+
+    #[test]
+    fn one_frame_of_a_server_with_data_keeps_a_server_from_founding() {
+        let sent = FoundingBid { from: Mac([1; 6]), group: VIP, has_won: true, has_data: true };
+        let of_founder = FoundingBid { has_data: false, ..sent };
+        assert_eq!(FoundingBid::read(sent.frame().split_last().unwrap().1), Some(of_founder), "as 0.5.0 reads it");
+
+        let mut decision = FoundingDecision::new(Mac([2; 6]), VIP, SearchRole::Either);
+        let pause_of_service = 5000 / ROUND.as_millis();
+        assert!((0..=pause_of_service).all(|_| decision.end_round().is_none()));
+        decision.hear_bid(&FoundingBid::read(&sent.frame()).unwrap());
+        assert_eq!(decision.end_round(), Some(SearchOutcome::ClusterExists));
+        assert!((0..1000).all(|_| decision.end_round().is_none()));
     }
 }

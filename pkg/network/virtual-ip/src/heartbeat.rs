@@ -6,11 +6,16 @@ use std::net::{IpAddr, Ipv6Addr};
 use netlink::Mac;
 use reachability::ConnectivityRank;
 
+use crate::precedence::{ClusterSummary, ClusterUse};
+
 /// IEEE 802 leaves this type to local use.
 pub const ETHERTYPE: u16 = 0x88b5;
 /// Later versions may append fields.
 const MAGIC: &[u8; 8] = b"coracle1";
 const NOBODY: Mac = Mac([0; 6]);
+/// The position is the number in a frame.
+const USES: [Option<ClusterUse>; 4] =
+    [None, Some(ClusterUse::Unused), Some(ClusterUse::Machines), Some(ClusterUse::Applications)];
 
 /// What a server can do for the clients of the addresses.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -39,6 +44,8 @@ pub struct Heartbeat {
     pub group: IpAddr,
     /// The ID of the sender's cluster. Earlier versions send none, and count as members of any.
     pub cluster: Option<u64>,
+    /// Version 0.5.0 and earlier ones send none.
+    pub summary: Option<ClusterSummary>,
     /// The server that has the addresses, as the sender sees it.
     pub holder: Option<Mac>,
     pub fitness: HolderEligibility,
@@ -58,6 +65,7 @@ impl Heartbeat {
             from,
             group,
             cluster: None,
+            summary: None,
             holder: None,
             fitness: HolderEligibility::default(),
             leads: false,
@@ -93,7 +101,8 @@ impl Heartbeat {
             ConnectivityRank::Sound => 2,
         };
         let cluster = self.cluster.unwrap_or(0).to_be_bytes();
-        let links = self.number.map_or_else(Vec::new, |number| [&[number, standing][..], &cluster].concat());
+        let summary = self.summary.map(write_summary).unwrap_or_default();
+        let links = self.number.map_or_else(Vec::new, |number| [&[number, standing][..], &cluster, &summary].concat());
         [&[0xff; 6][..], &self.from.0, &kind, MAGIC, &holder.0, &flags, addresses.as_flattened(), &links].concat()
     }
 
@@ -118,6 +127,7 @@ impl Heartbeat {
             from: Mac(*from),
             group: group?,
             cluster: cluster.map(|bytes| u64::from_be_bytes(*bytes)).filter(|id| *id != 0),
+            summary: rest.get(3 * 16 + 2 + 8..).and_then(read_summary),
             holder: Some(Mac(*holder)).filter(|holder| *holder != NOBODY),
             fitness: HolderEligibility { has_routes, has_api, is_leaving, standing },
             leads,
@@ -128,9 +138,31 @@ impl Heartbeat {
     }
 }
 
+fn write_summary(summary: ClusterSummary) -> Vec<u8> {
+    let usage = (0..).zip(USES).find(|(_, usage)| *usage == summary.usage).map_or(0, |(number, _)| number);
+    [&[usage, summary.timeline][..], &summary.origin.to_be_bytes(), &summary.since.unwrap_or(0).to_be_bytes()].concat()
+}
+
+fn read_summary(bytes: &[u8]) -> Option<ClusterSummary> {
+    let (&[usage, timeline], rest) = bytes.split_first_chunk()?;
+    let [origin, since] = rest.as_chunks::<8>().0.first_chunk::<2>()?.map(u64::from_be_bytes);
+    let usage = USES.get(usize::from(usage)).copied().flatten();
+    Some(ClusterSummary { usage, origin, timeline, since: Some(since).filter(|since| *since != 0) })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_summary_follows_all_that_earlier_versions_read() {
+        let earlier = Heartbeat { cluster: Some(7), ..Heartbeat::new(Mac([2; 6]), [192, 0, 2, 10].into()) };
+        for (usage, since) in USES.into_iter().zip([None, Some(1), Some(u64::MAX), None]) {
+            let beat = Heartbeat { summary: Some(ClusterSummary { usage, origin: 6, timeline: 1, since }), ..earlier };
+            assert!(beat.frame().starts_with(&earlier.frame()));
+            assert_eq!(Heartbeat::read(&beat.frame()), Some(beat));
+        }
+    }
 
     #[test]
     fn only_whole_frames_are_read() {

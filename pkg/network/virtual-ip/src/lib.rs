@@ -12,7 +12,8 @@
 //!
 //! It must not know the store, nor who gets an address of the pool. Start reading at `election` (pure: who the holder
 //! is), then `speaker` (the loop), `schedule` (pure: when to tell the neighbours) and `neighbours` (the packets).
-//! `founding` (pure) and `search` let servers without data agree on the one that founds their cluster.
+//! `founding` (pure) and `search` let servers without data agree on the one that founds their cluster, and
+//! `presence` keeps them from doing so beside one with data. `precedence` (pure) ranks clusters that want the same addresses.
 
 mod announcer;
 mod arp;
@@ -26,6 +27,8 @@ mod local;
 mod ndp;
 mod neighbours;
 mod place;
+mod precedence;
+mod presence;
 mod schedule;
 mod search;
 mod speaker;
@@ -34,6 +37,7 @@ mod spread;
 use std::io;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use client::Informers;
 use component_base::Shutdown;
@@ -51,6 +55,8 @@ use crate::holders::AddressOwners;
 pub use crate::local::{LocalConfig, run_local};
 use crate::neighbours::NeighborSockets;
 pub use crate::place::find_link;
+pub use crate::precedence::{ClusterSummary, ClusterUse, ConflictingCluster, Precedence, PrecedenceReason};
+pub use crate::presence::announce_cluster;
 pub use crate::search::ClusterSearch;
 use crate::speaker::Speaker;
 
@@ -61,8 +67,12 @@ pub type AddressRange = RangeInclusive<IpAddr>;
 pub struct Config {
     /// The ID of the cluster.
     pub cluster: Option<u64>,
-    /// Is told the address of a server of another cluster that wants the same addresses.
-    pub stranger: watch::Sender<Option<IpAddr>>,
+    /// Describes the cluster. It is asked at the start, and while another cluster is heard.
+    pub summary: Arc<dyn Fn() -> ClusterSummary + Send + Sync>,
+    /// Whether this server was removed or is outdated. Then no next start takes over its addresses.
+    pub has_left_cluster: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Is told of another cluster that wants the same addresses.
+    pub conflicting_cluster: watch::Sender<Option<ConflictingCluster>>,
     pub fitness: watch::Receiver<HolderEligibility>,
     /// Is told whether this server has the addresses while another one could take them.
     pub can_hand_over: watch::Sender<bool>,
@@ -117,7 +127,8 @@ pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), 
         let failed = |source| Error::Packets { interface: link.name.clone(), source };
         let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
         let addresses = place::own_addresses(&netlink, &link).await?;
-        let own = Heartbeat { addresses, cluster: config.cluster, ..Heartbeat::new(mac, first) };
+        let summary = Some((config.summary)());
+        let own = Heartbeat { addresses, cluster: config.cluster, summary, ..Heartbeat::new(mac, first) };
         let spread = config.server.zip(config.spread_port).and_then(|(address, port)| {
             let forwards = spread::forward(address);
             forwards

@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use component_base::Shutdown;
 use futures::future::BoxFuture;
 use netlink::Netlink;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use crate::Error;
-use crate::founding::{FoundingDecision, ROUND, ROUNDS, SearchOutcome, SearchRole};
+use crate::founding::{FoundingDecision, ROUND, SearchOutcome, SearchRole};
 use crate::neighbours::{LinkMessage, NeighborSockets};
 use crate::place::find_link;
+use crate::{Error, presence};
 
 pub struct ClusterSearch {
     address: IpAddr,
@@ -31,7 +31,7 @@ impl ClusterSearch {
         })
     }
 
-    /// After [`SearchOutcome::ClusterExists`], a further call waits for that cluster's next heartbeat.
+    /// After [`SearchOutcome::ClusterExists`], a further call waits for that cluster's next frame.
     pub fn outcome(&mut self) -> BoxFuture<'_, Result<SearchOutcome, Error>> {
         Box::pin(async move {
             loop {
@@ -70,14 +70,8 @@ impl ClusterSearch {
     /// Tells the others that this server founds the cluster, until shortly after its `heartbeats` have begun.
     pub fn keep_claim(self, heartbeats: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let Some(bid) = self.decision.bid() else { return };
-            let mut rounds_left = ROUNDS;
-            while rounds_left > 0 {
-                if let Err(error) = self.neighbours.bid(&bid).await {
-                    tracing::debug!(%error, "cannot tell other servers that this one founds the cluster");
-                }
-                sleep(ROUND).await;
-                rounds_left -= u32::from(heartbeats.is_triggered());
+            if let Some(bid) = self.decision.bid() {
+                presence::repeat(&self.neighbours, &bid, &heartbeats).await;
             }
         })
     }

@@ -66,8 +66,10 @@ impl Speaker<'_> {
             };
             is_informed = self.handle(&event).await?;
         }
-        // Otherwise the addresses expire soon, after the kernel has sent the rest of the last responses.
-        if self.election.own.holds() && !self.election.can_hand_over() {
+        // In the other cases, the addresses expire soon, after the kernel has sent the rest of the last responses.
+        if (self.config.has_left_cluster)() {
+            self.announcer.set(BTreeMap::new(), |_| false).await;
+        } else if self.election.own.holds() && !self.election.can_hand_over() {
             self.announcer.renew(RESTART).await;
         }
         Ok(())
@@ -77,6 +79,9 @@ impl Speaker<'_> {
     async fn handle(&mut self, event: &SpeakerEvent) -> io::Result<bool> {
         let now = Instant::now();
         let before = self.election.own;
+        if self.needs_summary(event) {
+            self.election.own.summary = Some((self.config.summary)());
+        }
         if let SpeakerEvent::Message(LinkMessage::Heartbeat(beat)) = event
             && self.election.hear(*beat, now)
         {
@@ -118,11 +123,20 @@ impl Speaker<'_> {
             spread.follow(&own, self.election.living().copied().collect::<Vec<_>>().iter()).await;
         }
         self.config.can_hand_over.send_replace(self.election.can_hand_over());
-        let stranger = self.election.stranger_to_report();
-        self.config
-            .stranger
-            .send_replace(stranger.map(|beat| beat.addresses[0].or(beat.addresses[1]).unwrap_or(beat.group)));
+        let conflict = self.election.conflicting_cluster();
+        if *self.config.conflicting_cluster.borrow() != conflict {
+            self.config.conflicting_cluster.send_replace(conflict);
+        }
         Ok(is_informed)
+    }
+
+    /// The summary costs a look at the store, and only another cluster has a use for it.
+    fn needs_summary(&self, event: &SpeakerEvent) -> bool {
+        match event {
+            SpeakerEvent::Message(LinkMessage::Heartbeat(beat)) => self.election.is_new_stranger(beat),
+            SpeakerEvent::Renewal => self.config.conflicting_cluster.borrow().is_some(),
+            _ => false,
+        }
     }
 
     async fn speak(&mut self, event: &SpeakerEvent) {

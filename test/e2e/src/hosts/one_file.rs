@@ -13,9 +13,9 @@ use crate::kubectl::eventually;
 
 /// A seed chooses one of these orders. The seeds 1, 8, 15 and so on start all machines at once.
 const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
-const FOUNDS: &str = "founding one";
+pub(super) const FOUNDS: &str = "founding one";
 const JOINS: &str = "joining the cluster at the virtual IP";
-const WEB: &str = "
+pub(super) const WEB: &str = "
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: web}

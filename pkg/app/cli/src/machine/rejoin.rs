@@ -1,8 +1,10 @@
 //! `coracle machine rejoin`: checks that the cluster would take this machine, sets its old data aside, and restarts it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin_api::paths::{CONFIG_PATH, SERVERS_PATH};
+use admin_api::servers::ServerList;
 use anyhow::{Context as _, bail, ensure};
 use client::raw;
 use component_base::clock::{Clock as _, SystemClock};
@@ -11,15 +13,19 @@ use config::machine::RejoinOptions;
 use join::ClusterClient;
 use join::protocol::{ClusterInfoResponse, ClusterLineage};
 use join::redirection::{self, JoinRedirection};
+use membership::departure::{self, Departure};
 use membership::reset::describe_aside;
+use membership::unused::StoreContents;
 
 use super::local_data;
 use crate::local_service::{LocalService, until};
-use crate::question::ask;
+use crate::question::{ask, is_at_terminal};
 use crate::set_aside;
 
 /// The time for the other servers to elect a leader.
 const ELECTION_LIMIT: Duration = Duration::from_secs(15);
+/// How long this machine's server may take to describe its store.
+const LOCAL_LIMIT: Duration = Duration::from_secs(10);
 /// A member gives its name to a new one after five seconds of silence.
 const SILENCE: Duration = Duration::from_secs(7);
 
@@ -30,6 +36,9 @@ struct Rejoin {
     token: String,
     cluster: ClusterClient,
     lineage: ClusterLineage,
+    has_applications: Option<bool>,
+    /// The command has a token of its own, instead of that of this machine.
+    is_token_given: bool,
     is_confirmed: bool,
 }
 
@@ -62,6 +71,22 @@ fn known_token(service: &LocalService) -> anyhow::Result<Option<String>> {
     Ok(token.filter(|token| !token.is_empty()))
 }
 
+/// What this server's store has in it. A running server is asked, as its cluster may need it for a quorum.
+async fn store_contents(data_dir: &Path) -> Option<StoreContents> {
+    let Ok(client) = server::local_access::client(data_dir).await else { return StoreContents::read(data_dir).await };
+    let asking = async {
+        let servers: ServerList = raw::get_object(&client, SERVERS_PATH).await.ok()??;
+        let info: Option<ClusterInfoResponse> = raw::get_object(&client, CONFIG_PATH).await.ok().flatten();
+        let others = servers.members.into_iter().filter(|member| member.id != servers.answered_by);
+        Some(StoreContents {
+            has_applications: info.and_then(|info| info.has_applications).unwrap_or(true),
+            is_unused: false,
+            peers: others.map(|member| member.address).collect(),
+        })
+    };
+    tokio::time::timeout(LOCAL_LIMIT, asking).await.ok()?
+}
+
 impl Rejoin {
     async fn check(options: &RejoinOptions) -> anyhow::Result<Self> {
         let service = LocalService::only(options.data_dir.as_deref())?;
@@ -86,17 +111,20 @@ impl Rejoin {
             .or(configured)
             .or(at_vip)
             .context("give a working server as --server")?;
-        let token = match options.token.read()?.or(earlier_token.flatten()) {
+        let given = options.token.read()?;
+        let is_token_given = given.is_some();
+        let token = match given.or(earlier_token.flatten()) {
             Some(token) => token,
             None => known_token(&service)?.ok_or(join::Error::TokenNeeded)?,
         };
 
         let cluster = ClusterClient::find(&url, &token, None).await?;
-        let lineage = cluster.cluster_info::<ClusterInfoResponse>().await?.lineage;
+        let ClusterInfoResponse { lineage, has_applications, .. } = cluster.cluster_info().await?;
         if service.role() == "server" {
             cluster.check_server_token().await?;
         }
-        Ok(Self { service, data_dir, url, token, cluster, lineage, is_confirmed: options.yes })
+        let is_confirmed = options.yes;
+        Ok(Self { service, data_dir, url, token, cluster, lineage, has_applications, is_token_given, is_confirmed })
     }
 
     async fn prepare_server(&self) -> anyhow::Result<()> {
@@ -107,6 +135,9 @@ impl Rejoin {
         let has_data = directory.has_files() && !directory.is_joining();
 
         if has_data {
+            if let Some(own) = &own {
+                self.check_departure(own).await?;
+            }
             let ours = own.as_ref().and_then(|own| own.cluster);
             if ours.is_some_and(|id| self.lineage.earlier.contains(&id)) {
                 println!("The cluster was restored or reset. Changes that it lacks stay in this server's old data.");
@@ -141,6 +172,37 @@ impl Rejoin {
             tokio::time::sleep(SILENCE).await;
         }
         Ok(())
+    }
+
+    /// `--yes` does not answer this, because a script or a person in a hurry does not know who has the address.
+    async fn check_departure(&self, own: &membership::StoreOwner) -> anyhow::Result<()> {
+        let mut departure = Departure {
+            own,
+            has_applications: true,
+            destination: &self.lineage,
+            destination_has_applications: self.has_applications,
+            is_chosen: false,
+        };
+        if departure.check().is_err()
+            && let Some(contents) = store_contents(&self.data_dir).await
+        {
+            departure.has_applications = contents.has_applications;
+            departure.is_chosen =
+                self.is_token_given && departure::is_distinct(&self.data_dir, &contents.peers, &self.url, &self.token);
+        }
+        let Err(error) = departure.check() else { return Ok(()) };
+
+        let finding = format!("{}: {error}. Run this command on the servers of that cluster instead", self.url);
+        if !self.is_confirmed && is_at_terminal() {
+            eprintln!("{finding}.");
+            ensure!(ask("Join that cluster anyway?"), "nothing was changed");
+            return Ok(());
+        }
+        bail!(
+            "nothing was changed: {finding}. To join it anyway, run the command at a terminal without --yes, or first stop \
+             the service and move {} away",
+            self.data_dir.join("server").display()
+        )
     }
 
     /// The URL may have led to this very server, or the others may need its vote.

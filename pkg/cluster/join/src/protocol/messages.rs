@@ -87,6 +87,9 @@ pub struct ClusterInfoResponse {
     /// The number of voting servers. Servers without permits do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<usize>,
+    /// Whether the cluster has more than the objects of a new one. Version 0.5.0 and earlier ones do not send it.
+    #[serde(default, rename = "hasApplications", skip_serializing_if = "Option::is_none")]
+    pub has_applications: Option<bool>,
 }
 
 /// Identifies the cluster to servers that may belong to another one.
@@ -148,8 +151,8 @@ mod tests {
     #[test]
     fn older_agents_can_read_what_servers_say() {
         let lineage = ClusterLineage { cluster: Some(u64::MAX), earlier: vec![1], members: vec![2] };
-        let response =
-            serde_json::to_value(ClusterInfoResponse { cluster: info(5), lineage, voters: None }).expect("JSON");
+        let response = ClusterInfoResponse { cluster: info(5), lineage, voters: None, has_applications: None };
+        let response = serde_json::to_value(response).expect("JSON");
         let mut expected = serde_json::to_value(info(5)).expect("JSON");
         expected["lineage"] = json!({ "cluster": u64::MAX, "earlier": [1], "members": [2] });
         assert_eq!(response, expected);

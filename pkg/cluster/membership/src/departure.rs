@@ -1,0 +1,122 @@
+//! Whether a server may set its data aside and join another cluster.
+//!
+//! An address says little about who answers there: a reinstalled server may have founded an empty cluster with the same
+//! token. A server that joined it would take the applications out of service.
+
+use std::net::{IpAddr, ToSocketAddrs as _};
+use std::path::Path;
+
+use join::protocol::ClusterLineage;
+use pki::JoinToken;
+use raft::offline::StoreOwner;
+
+/// A move of a server from the cluster of its data to another one.
+#[derive(Clone, Copy)]
+pub struct Departure<'a> {
+    pub own: &'a StoreOwner,
+    /// True in any doubt.
+    pub has_applications: bool,
+    pub destination: &'a ClusterLineage,
+    /// `None` for a server of an earlier version, which does not tell. Its cluster counts as empty unless it has several servers.
+    pub destination_has_applications: Option<bool>,
+    /// The user has named a cluster that [`is_distinct`].
+    pub is_chosen: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DepartureError {
+    #[error("that cluster shows no applications, but this server's data has some")]
+    NoApplications,
+    #[error("that cluster has the data from before this server's cluster was reset or restored")]
+    OlderTimeline,
+}
+
+impl Departure<'_> {
+    pub fn check(self) -> Result<(), DepartureError> {
+        let Some(theirs) = self.destination.cluster else { return Ok(()) };
+        if self.own.earlier.contains(&theirs) {
+            return Err(DepartureError::OlderTimeline);
+        }
+
+        // Somebody has chosen the contents of a restored cluster, even if it is empty.
+        let is_new = self.own.cluster != Some(theirs) && self.destination.earlier.is_empty();
+        let is_empty = is_new && !self.destination_has_applications.unwrap_or(self.destination.members.len() > 1);
+        if is_empty && self.has_applications && !self.is_chosen { Err(DepartureError::NoApplications) } else { Ok(()) }
+    }
+}
+
+/// Whether the two clusters are timelines of one.
+pub(crate) fn are_related(own: &StoreOwner, other: &ClusterLineage) -> bool {
+    let mut ours = own.cluster.iter().chain(&own.earlier);
+    ours.any(|id| other.cluster == Some(*id) || other.earlier.contains(id))
+}
+
+/// Whether the cluster at `url` cannot be mistaken for that of the data directory: it has another token, and it is on none
+/// of the machines of `peers`, which are the addresses of the other servers.
+pub fn is_distinct(data_dir: &Path, peers: &[String], url: &str, token: &str) -> bool {
+    let own = std::fs::read_to_string(data_dir.join("server/token")).unwrap_or_default();
+    let (Ok(own), Ok(given)) = (JoinToken::parse(&own), JoinToken::parse(token)) else { return false };
+    let machine = resolve(&client::balanced::server_address(url).unwrap_or_default());
+
+    own.secret != given.secret && !peers.iter().flat_map(|peer| resolve(peer)).any(|ip| machine.contains(&ip))
+}
+
+fn resolve(address: &str) -> Vec<IpAddr> {
+    address.to_socket_addrs().into_iter().flatten().map(|found| found.ip()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn applications_leave_only_for_applications_or_by_choice() {
+        let own = StoreOwner { member: 1, cluster: Some(7), earlier: vec![6] };
+        let cluster = |id, earlier: &[u64]| ClusterLineage {
+            cluster: Some(id),
+            earlier: earlier.to_vec(),
+            ..ClusterLineage::default()
+        };
+        let [same, older, newer, other] = [cluster(7, &[6]), cluster(6, &[]), cluster(8, &[7, 6]), cluster(9, &[])];
+        let accident = Departure {
+            own: &own,
+            has_applications: true,
+            destination: &other,
+            destination_has_applications: Some(false),
+            is_chosen: false,
+        };
+
+        assert_eq!(accident.check(), Err(DepartureError::NoApplications));
+        let to_earlier_version = Departure { destination_has_applications: None, ..accident };
+        assert_eq!(to_earlier_version.check(), Err(DepartureError::NoApplications));
+        let grown = ClusterLineage { members: vec![2, 3], ..other.clone() };
+        assert_eq!(Departure { destination: &grown, ..to_earlier_version }.check(), Ok(()));
+        let back =
+            Departure { destination: &older, destination_has_applications: Some(true), is_chosen: true, ..accident };
+        assert_eq!(back.check(), Err(DepartureError::OlderTimeline));
+
+        assert_eq!(Departure { is_chosen: true, ..accident }.check(), Ok(()));
+        assert_eq!(Departure { has_applications: false, ..accident }.check(), Ok(()));
+        assert_eq!(Departure { destination_has_applications: Some(true), ..accident }.check(), Ok(()));
+        assert_eq!(Departure { destination: &same, ..accident }.check(), Ok(()));
+        assert_eq!(Departure { destination: &newer, ..accident }.check(), Ok(()));
+    }
+
+    #[test]
+    fn a_cluster_with_the_same_token_or_on_the_machine_of_a_peer_is_not_distinct() {
+        let dir = tempfile::tempdir().unwrap();
+        let peers = ["192.0.2.1:2380".to_owned()];
+        assert!(!is_distinct(dir.path(), &peers, "https://192.0.2.9:6443", "other"), "the own token is unknown");
+
+        std::fs::create_dir(dir.path().join("server")).unwrap();
+        std::fs::write(dir.path().join("server/token"), format!("K10{}::server:own\n", "a".repeat(64))).unwrap();
+        assert!(is_distinct(dir.path(), &peers, "https://192.0.2.9:6443", "other"));
+        assert!(!is_distinct(
+            dir.path(),
+            &peers,
+            "https://192.0.2.9:6443",
+            &format!("K10{}::server:own", "b".repeat(64))
+        ));
+        assert!(!is_distinct(dir.path(), &peers, "https://192.0.2.1:6443", "other"));
+    }
+}
