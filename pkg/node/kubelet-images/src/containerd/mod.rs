@@ -310,6 +310,8 @@ fn start(options: &ContainerdOptions) -> Result<ContainerdProcess, Error> {
         .arg(options.config_file())
         .envs(options.proxies.variables())
         .env("PATH", programs::search_path())
+        // Otherwise it would report its own readiness as the service's.
+        .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::null())
         .stdout(log)
         .stderr(errors)

@@ -6,7 +6,6 @@ use super::page::Page;
 use super::{Manual, mount_own_directories, notes};
 use crate::hosts::together::step;
 use crate::hosts::{Host, explained, wait_nodes};
-use crate::kubectl::eventually;
 
 const PAGE: &str = "docs/two-machines.md";
 const JOIN: &str = "2. Join the second without a vote";
@@ -62,12 +61,7 @@ fn bring_back(page: &Page, first: &mut Host) -> anyhow::Result<()> {
     const STEP: &str = "5. Bring the repaired machine back";
     first.boot()?;
     mount_own_directories(first)?;
-    // The server starts containerd to stop its pods, and the stand-in for systemd takes that one's readiness for the server's.
-    let _ = first.run("systemctl start coracle");
-    eventually(|| {
-        ensure!(first.run("systemctl is-active coracle").is_err(), "the old cluster has started beside the new one");
-        Ok(())
-    })?;
+    ensure!(first.run("systemctl start coracle").is_err(), "the old cluster has started beside the new one");
 
     page.run(first, JOIN, 0)?;
     page.run(first, STEP, 0)?;
