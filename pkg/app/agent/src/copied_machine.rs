@@ -95,10 +95,10 @@ pub async fn withdraw(kubelet: &kubelet::Config) {
     loop {
         let (devices, pods) = tokio::join!(remove_devices(), kubelet::stop_all_pods(kubelet));
         let Err(error) = pods.map_err(anyhow::Error::from).and(devices) else { break };
-        tracing::error!(%error, "cannot take this copy out of service; retrying");
+        tracing::error!(%error, "cannot take this machine out of service; retrying");
         backoff.wait().await;
     }
-    tracing::info!("this copy runs no pods");
+    tracing::info!("this machine runs no pods");
 }
 
 async fn remove_devices() -> anyhow::Result<()> {

@@ -38,6 +38,7 @@ mod monitoring;
 mod moves;
 mod network_admission;
 mod open_store;
+mod outdated;
 mod own_cluster;
 mod peer_topic;
 mod pod_admission;
@@ -109,7 +110,10 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
         let stages = ShutdownStages::default();
         let PreflightResults { authentication, security, node, runnable_node, listener, peer_listener } =
             check(&options, &settings, &stages.api).await?;
-        let joining = join_cluster::begin(&options, &node.name, settings.has_joined).await?;
+        let joining = join_cluster::begin(&options, &node.name, settings.has_joined).await;
+        // That step may have found the data outdated, or set outdated data aside.
+        outdated::stand_back(&options.common.data_dir, runnable_node.as_ref()).await?;
+        let joining = joining?;
         let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
         if let Some(refusal) = CopyRefusal::find(&context.options.common.data_dir) {
             drop((listener, peer_listener));
@@ -189,7 +193,11 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
             snapshots,
             stages,
         };
-        running.run(runnable_node, started).await
+        let outcome = running.run(runnable_node, started).await;
+        if outcome.is_err() {
+            outdated::restart_if_outdated(&context.options.common.data_dir, &storage).await?;
+        }
+        outcome
     })
 }
 

@@ -11,6 +11,7 @@ use serde::Serialize;
 /// The deepest comes first: each can bring about later ones.
 const CAUSES: &[&str] = &[
     "ServerFailed",
+    "ServerOutdated",
     faults::DUPLICATE_MACHINE,
     "AuditLogFailing",
     "ServerPortClosed",

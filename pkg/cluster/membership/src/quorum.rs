@@ -3,12 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
+use component_base::backoff::Backoff;
+use raft::Verdict;
+use raft::offline::record_verdict;
 use storage::Storage;
 
 use crate::start_error::StartError;
 
 /// How long a member waits for the others before it says so again.
 const READY_LIMIT: Duration = Duration::from_secs(300);
+const RECORD_RETRY_FIRST: Duration = Duration::from_millis(100);
+const RECORD_RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Warns about an even number of servers, which is fine for a while only.
 pub fn warn_if_even(servers: usize) {
@@ -45,6 +50,18 @@ pub async fn wait_until_removed(storage: &Storage) -> StartError {
 /// Why this server is no member any more. It explains other errors.
 pub fn removal(storage: &Storage) -> Option<StartError> {
     storage.verdict().map(StartError::Outdated).or_else(|| storage.is_removed().then_some(StartError::Removed))
+}
+
+/// Returns when the verdict is on the disk. The store has tried once, and a start without the record would serve again.
+pub async fn keep_verdict(data_dir: &Path, verdict: &Verdict) {
+    let db = data_dir.join("server/db");
+    let mut backoff = Backoff::new(RECORD_RETRY_FIRST, RECORD_RETRY_MAX);
+    while let Err(error) = record_verdict(&db, verdict) {
+        if client::should_log(&db) {
+            tracing::error!(%error, "cannot record that this server's data is outdated; serving nothing, and retrying");
+        }
+        backoff.wait().await;
+    }
 }
 
 /// Why the server in a data directory must not start, if an earlier run has found its data outdated.

@@ -295,6 +295,10 @@ impl MemberCore {
         if bytes > self.entry_bytes_max {
             return Err(ProposeError::TooLarge(bytes));
         }
+        // The only voter could go on alone until its server has stopped.
+        if let Some(verdict) = self.identity.verdict() {
+            return Err(ProposeError::Stopped(verdict.to_string()));
+        }
         let permits = (bytes.div_ceil(PERMIT_BYTES) as u32).clamp(1, self.proposals_max);
         // There is usually room. If others are waiting there is none: permits that are returned go to them.
         if let Ok(turn) = self.proposals.clone().try_acquire_many_owned(permits) {

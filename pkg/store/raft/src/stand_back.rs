@@ -69,7 +69,6 @@ impl MemberCore {
     }
 
     async fn stand_back(&self, newer_server: String) {
-        self.proposals.close();
         self.identity.record(Verdict::WentBack { newer_server: newer_server.clone() });
 
         let leads_in = self.role().leads_in;

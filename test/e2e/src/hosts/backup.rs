@@ -219,7 +219,7 @@ pub fn reset() -> anyhow::Result<()> {
             for host in hosts.iter().take(2) {
                 refused(host, host.launched(), &["reset or restored", "--resync"])?;
             }
-            refused(&hosts[1], &format!("server --server {url} --token {token}"), &["before", "--resync"])
+            refused(&hosts[1], &format!("server --server {url} --token {token}"), &["reset or restored", "--resync"])
         })?;
         step("each comes back by one command", || {
             for number in 0..2 {

@@ -43,6 +43,7 @@ mod monitoring;
 mod moving;
 pub mod nat;
 mod offsite;
+mod older_disks;
 mod one_file;
 pub mod pair;
 mod partial_faults;

@@ -10,6 +10,20 @@ use super::groups::Groups;
 use super::{GATEWAY, GATEWAY_V6, Host, SWITCH, inside};
 use crate::host;
 
+/// What an image has of the data directory. The runtime's files stay as they are.
+const IMAGE_PARTS: [&str; 2] = ["server", "storage"];
+
+fn copy_image(from: &Path, to: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(to)?;
+    for part in IMAGE_PARTS {
+        host::shell(&format!("rm -rf {}", to.join(part).display()))?;
+        if from.join(part).exists() {
+            host::shell(&format!("cp -a {} {}", from.join(part).display(), to.display()))?;
+        }
+    }
+    Ok(())
+}
+
 /// Starts a host's first process, and waits until it has set up the namespaces.
 pub(super) fn open_namespaces(name: &str, dir: &Path, groups: &Groups) -> anyhow::Result<Child> {
     let mut holder = groups
@@ -69,6 +83,21 @@ impl Host {
 
         std::fs::create_dir_all(self.dir.join("data/agent/images"))?;
         self.add_images(&["web-v1"])?;
+        self.boot()
+    }
+
+    /// Takes an image of the store and the volumes, as the nightly backup of a virtual machine does.
+    pub fn back_up_disk(&mut self) -> anyhow::Result<()> {
+        // The store must not change during the copy.
+        self.signal("STOP")?;
+        let copied = copy_image(&self.dir.join("data"), &self.dir.join("image"));
+        self.signal("CONT").and(copied)
+    }
+
+    /// Cuts the power, and returns with the image of [`Self::back_up_disk`] and without coracle.
+    pub fn restore_disk(&mut self) -> anyhow::Result<()> {
+        self.switch_off()?;
+        copy_image(&self.dir.join("image"), &self.dir.join("data"))?;
         self.boot()
     }
 

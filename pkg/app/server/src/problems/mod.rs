@@ -87,6 +87,8 @@ impl ServerProblems {
             ));
         }
         problems.extend(crate::rivals::problems(&self.context));
+        let has_leader = self.storage.hears_leader();
+        problems.extend(self.storage.outdated_servers().iter().map(|it| crate::outdated::problem(it, has_leader)));
         problems.extend(recoveries::unfinished(name, &self.context.options.common.data_dir, self.storage.cluster_id()));
         if self.context.options.member.non_voting {
             problems.extend(votes::unwanted(name, self.storage.node_id(), &self.storage.voter_ids()));
