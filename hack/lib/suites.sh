@@ -76,7 +76,8 @@ suite long-faults source 3 programs 'hack/test --e2e kill_loses_nothing && SEED=
 # These seeds have each incident once. CI plays the tenth incident of permits.
 suite chaos-clusters source 4 programs 'SEED=${SEED:-1-2} test/chaos/run clusters --lanes 2'
 suite chaos-permits source 6 programs 'SEED=${SEED:-7-15} test/chaos/run permits --lanes 3'
-suite chaos-simulation source 30 programs 'SEED=${SEED:-1-100000} test/simulation/run --twice --seconds 1800'
+suite chaos-simulation source 40 programs \
+    'SEED=1-20 test/simulation/run --planted && SEED=1-10 test/simulation/run --twice && SEED=${SEED:-1-100000} test/simulation/run --seconds 1800'
 
 suite upstream-controllers binary 2 micromamba 'test/upstream/run'
 suite upstream-stories binary 10 micromamba 'test/upstream/controller-twin'

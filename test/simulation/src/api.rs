@@ -1,6 +1,7 @@
 //! Requests to the servers, through the product's own client.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -11,10 +12,10 @@ use futures::{AsyncBufRead, AsyncBufReadExt as _};
 use http::Request;
 use pki::{CertificateAuthority, KeyPair, TlsIdentity};
 use serde_json::Value;
+use simulated_kernel::MachineId;
 
 use crate::sandbox;
 
-pub const SERVERS: [u8; 3] = [1, 2, 3];
 /// The cluster's files that a client needs. The director copies them from the first server.
 pub const TRUST: [&str; 3] = ["server-ca.crt", "client-ca.crt", "client-ca.key"];
 const LIMIT: Duration = Duration::from_secs(8);
@@ -37,20 +38,21 @@ pub type Answer<T = Value> = Result<T, ApiFailure>;
 
 pub struct Api(Client);
 
-fn address(server: u8) -> String {
-    format!("{}:6443", simulated_kernel::MachineId(server).address())
+fn with_port(address: Ipv4Addr) -> String {
+    format!("{address}:6443")
 }
 
 impl Api {
     /// It changes servers as an agent does.
-    pub fn of_all_servers(user: &str) -> Result<Self> {
-        let servers = ServerList::new(&address(SERVERS[0]), None);
-        servers.learn(SERVERS.map(address).to_vec());
+    pub fn of_servers(numbers: &[u8], user: &str) -> Result<Self> {
+        let addresses = Vec::from_iter(numbers.iter().map(|number| with_port(MachineId(*number).address())));
+        let servers = ServerList::new(&addresses[0], None);
+        servers.learn(addresses);
         Self::new(servers, user)
     }
 
-    pub fn of_server(server: u8) -> Result<Self> {
-        Self::new(ServerList::new(&address(server), None), "admin")
+    pub fn at(address: Ipv4Addr) -> Result<Self> {
+        Self::new(ServerList::new(&with_port(address), None), "admin")
     }
 
     fn new(servers: ServerList, user: &str) -> Result<Self> {

@@ -9,58 +9,109 @@ use rand::Rng as _;
 use simulated_kernel::Control;
 use tokio::time::timeout;
 
+use crate::administrator::{Administrator, PRELUDE};
 use crate::api::Api;
-use crate::clients::Clients;
+use crate::clients::{Clients, Observations};
 use crate::cluster::Cluster;
+use crate::history::Happening;
+use crate::plan::{Plan, Round};
+use crate::planted::PlantedBug;
 use crate::random::seeded;
-use crate::{faults, rules, stories};
+use crate::{coverage, faults, ledger, rules, stories};
 
-/// No fault begins after this time.
-const TROUBLE: Duration = Duration::from_mins(2);
 /// For each phase. A run that needs more hangs.
 const PHASE_LIMIT: Duration = Duration::from_mins(10);
 
-pub fn run(seed: u64) -> Result<()> {
+pub fn run(seed: u64, bug: Option<PlantedBug>) -> Result<()> {
     let control = Control::enter().context("this needs Linux 5.9 with seccomp")?;
     crate::block_on(async {
-        let cluster = Rc::new(Cluster::new(control, seed)?);
-        let outcome = play(&cluster, seed).await;
+        let plan = Plan::new(seed, bug);
+        let cluster = Rc::new(Cluster::new(control, seed, plan.form, bug)?);
+        let outcome = play(&cluster, &plan, seed).await;
 
-        for violation in rules::judge_history(&cluster.history.records()) {
+        let records = cluster.history.records();
+        coverage::reach_log_texts(&records);
+        for violation in rules::judge_history(&records) {
             eprintln!("{violation}");
         }
         outcome
     })
 }
 
-pub async fn play(cluster: &Rc<Cluster>, seed: u64) -> Result<()> {
+pub async fn play(cluster: &Rc<Cluster>, plan: &Plan, seed: u64) -> Result<()> {
     let joins = cluster.servers()[1..].iter().map(|it| faults::disturb_join(cluster, it, seeded((seed, &it.name))));
     let join_in_turn = seeded((seed, "joins")).random();
     let start = async { tokio::try_join!(cluster.start(join_in_turn), try_join_all(joins)) };
     timeout(PHASE_LIMIT, start).await.context("the cluster does not start")??;
+    coverage::reach(plan.form);
 
-    let api = Api::of_all_servers("admin")?;
-    let clients = Clients::start(&api).await?;
+    let api = Api::of_servers(plan.form.servers(), "admin")?;
+    ledger::create_namespace(&api).await?;
     stories::begin(&api).await?;
 
-    let users = async { tokio::join!(clients.work(seed), stories::play(&api, seeded((seed, "stories")))) };
-    let trouble = timeout(PHASE_LIMIT, faults::play(cluster, seeded((seed, "faults")), TROUBLE));
-    let watching = clients.watch(seed);
-    tokio::pin!(watching);
-    tokio::select! {
-        outcome = trouble => outcome.context("an administrator's task does not end")??,
-        _ = users => {}
-        () = &mut watching => {}
-    }
+    for (number, round) in plan.rounds.iter().enumerate() {
+        cluster.history.note("director", &format!("round {number}: {round:?}"));
+        let clients = Clients::start(cluster, &api, number).await?;
+        let seed = seeded((seed, number)).random();
+        let violations = tokio::select! {
+            violations = play_round(cluster, &api, &clients, round, seed) => violations?,
+            () = clients.watch(seed) => unreachable!("watchers go on"),
+        };
 
-    cluster.history.note("director", "the faults are over");
-    tokio::select! {
-        violations = rules::judge_outcome(cluster, &api, &clients) => {
-            for violation in violations {
-                eprintln!("{violation}");
-            }
+        if !violations.is_empty() {
+            violations.iter().for_each(|violation| eprintln!("{violation}"));
+            break;
         }
-        () = watching => {}
+        cluster.history.add("director", Happening::RoundEnded);
     }
     Ok(())
+}
+
+async fn play_round(
+    cluster: &Cluster,
+    api: &Api,
+    clients: &Clients<'_>,
+    round: &Round,
+    seed: u64,
+) -> Result<Vec<String>> {
+    let users = async {
+        tokio::join!(clients.work(seed), ledger::keep(cluster, seed), stories::play(api, seeded((seed, "stories"))))
+    };
+    let before_fork = tokio::select! {
+        outcome = timeout(PHASE_LIMIT, cause_trouble(cluster, clients, round, seed)) => {
+            outcome.context("an administrator's task does not end")??
+        }
+        _ = users => unreachable!("users go on"),
+    };
+
+    cluster.history.note("director", "the faults are over");
+    Ok(rules::judge_outcome(cluster, api, clients, before_fork).await)
+}
+
+/// If the history of the cluster has forked, this returns what the clients had seen before the act.
+async fn cause_trouble(
+    cluster: &Cluster,
+    clients: &Clients<'_>,
+    round: &Round,
+    seed: u64,
+) -> Result<Option<Observations>> {
+    let later_faults = faults::play(cluster, &round.faults, seeded((seed, "faults")), round.duration);
+    let Some(act) = round.act else { return later_faults.await.map(|()| None) };
+
+    let earlier_faults = faults::play(cluster, &round.faults, seeded((seed, "prelude")), PRELUDE);
+    let mut administrator = Administrator::new(cluster, act, seeded((seed, "act")));
+    let acting = async {
+        administrator.prepare().await?;
+        let busy = cluster.administrator.lock().await;
+        administrator.take_servers().await;
+        let seen = clients.seen.borrow().clone();
+        administrator.act().await?;
+        tokio::try_join!(administrator.switch_on(), later_faults)?;
+        Ok((seen, busy))
+    };
+    let ((), (seen, _busy)) = tokio::try_join!(earlier_faults, acting)?;
+
+    administrator.count_act()?;
+    administrator.follow_remedies().await?;
+    Ok(cluster.history.has_round_forked().then_some(seen))
 }

@@ -1,17 +1,24 @@
-//! Plays faults and users' stories against three real servers in virtual time, so that a seed always gives the same run.
+//! Plays faults and users' stories against real servers in virtual time, so that a seed always gives the same run.
 //!
 //! [`campaign`] starts this program again for each seed. That process makes a [`sandbox`] and becomes the simulated kernel.
-//! Under it, the [`director`] starts the `coracle` binary and the [`node`]s, causes the [`faults`], and applies the
-//! [`rules`]. Start reading at [`director::play`].
+//! Under it, the [`director`] follows the seed's [`plan`]: it starts the `coracle` binary and the [`node`]s, causes the
+//! [`faults`], lets the [`administrator`] act, and applies the [`rules`]. Start reading at [`director::play`].
 
+mod administrator;
 mod api;
 mod campaign;
 mod clients;
 mod cluster;
+mod coverage;
 mod director;
+mod disks;
 mod faults;
 mod history;
+mod host;
+mod ledger;
 mod node;
+mod plan;
+mod planted;
 mod random;
 mod rules;
 mod sandbox;
@@ -22,6 +29,8 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use crate::planted::PlantedBug;
+
 #[derive(Parser)]
 struct Arguments {
     #[command(subcommand)]
@@ -31,17 +40,29 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Role {
     Campaign(campaign::CampaignOptions),
-    Kernel { seed: u64, trace: Option<PathBuf> },
-    Director { seed: u64 },
-    Node { number: u8 },
+    Kernel {
+        seed: u64,
+        #[arg(long)]
+        bug: Option<PlantedBug>,
+        trace: Option<PathBuf>,
+    },
+    Director {
+        seed: u64,
+        #[arg(long)]
+        bug: Option<PlantedBug>,
+    },
+    Node {
+        number: u8,
+        servers: Vec<u8>,
+    },
 }
 
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().role {
         Role::Campaign(options) => campaign::run(&options),
-        Role::Kernel { seed, trace } => sandbox::run(seed, trace.as_deref()),
-        Role::Director { seed } => director::run(seed),
-        Role::Node { number } => block_on(node::run(number)),
+        Role::Kernel { seed, bug, trace } => sandbox::run(seed, bug, trace.as_deref()),
+        Role::Director { seed, bug } => director::run(seed, bug),
+        Role::Node { number, servers } => block_on(node::run(number, &servers)),
     };
 
     match outcome {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::api::{Answer, Api};
-use crate::cluster::name_of;
+use crate::host::name_of;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 const RENEW_EVERY: Duration = Duration::from_secs(10);
@@ -58,10 +58,10 @@ struct FakeNode {
     permitted: BTreeMap<String, String>,
 }
 
-pub async fn run(number: u8) -> Result<()> {
+pub async fn run(number: u8, servers: &[u8]) -> Result<()> {
     let name = name_of(number);
     let mut node = FakeNode {
-        api: Api::of_all_servers(&format!("system:node:{name}"))?,
+        api: Api::of_servers(servers, &format!("system:node:{name}"))?,
         number,
         name,
         boot: random_name(),

@@ -1,5 +1,4 @@
-//! What a power cut does to writes without a sync. It covers `pwrite`, which the store's log and checkpoints use. Other
-//! writes and the names of files always survive; the tests of `raft` and `durable` cover those.
+//! What a power cut does to writes without a sync.
 
 use std::fs::File;
 use std::io;
@@ -17,6 +16,7 @@ struct UnsyncedWrite {
     offset: u64,
     /// What was there before, with zeros beyond the end of the file.
     old: Vec<u8>,
+    old_length: u64,
 }
 
 /// The writes of one machine, in order.
@@ -26,11 +26,17 @@ pub(crate) struct UnsyncedWrites {
     count: u64,
 }
 
-/// The writes to a file that a sync covers: those before its start.
-#[derive(Clone, Copy)]
+/// The changes of a file or a directory that a sync covers: those before its start. The default covers none.
+#[derive(Clone, Copy, Default)]
 pub(crate) struct SyncScope {
-    inode: u64,
-    before: u64,
+    pub inode: u64,
+    pub before: u64,
+}
+
+impl SyncScope {
+    pub fn covers(self, inode: u64, number: u64) -> bool {
+        inode == self.inode && number < self.before
+    }
 }
 
 impl UnsyncedWrites {
@@ -43,9 +49,22 @@ impl UnsyncedWrites {
         let existing = length.min(metadata.len().saturating_sub(offset) as usize);
         file.read_exact_at(&mut old[..existing], offset)?;
 
-        self.writes.push(UnsyncedWrite { number: self.count, inode: metadata.ino(), file, offset, old });
-        self.count += 1;
+        let number = self.next_number();
+        self.writes.push(UnsyncedWrite {
+            number,
+            inode: metadata.ino(),
+            file,
+            offset,
+            old,
+            old_length: metadata.len(),
+        });
         Ok(())
+    }
+
+    /// Orders a change of the disk among the syncs.
+    pub fn next_number(&mut self) -> u64 {
+        self.count += 1;
+        self.count - 1
     }
 
     pub fn begin_sync(&self, file: &File) -> io::Result<SyncScope> {
@@ -53,30 +72,39 @@ impl UnsyncedWrites {
     }
 
     pub fn end_sync(&mut self, scope: SyncScope) {
-        self.writes.retain(|write| write.inode != scope.inode || write.number >= scope.before);
+        self.writes.retain(|write| !scope.covers(write.inode, write.number));
     }
 
-    /// Each sector is left as it was after any number of its writes.
-    pub fn cut_power(&mut self, random: &mut impl Rng) -> io::Result<()> {
+    /// Each sector is left as it was after any number of its writes. A file whose end is lost may also get its former length.
+    /// Returns whether anything is lost.
+    pub fn cut_power(&mut self, random: &mut impl Rng) -> io::Result<bool> {
+        let mut has_lost = false;
         let loss = [1.0, 1.0, 0.5, 0.1, 0.0][random.random_range(0..5)];
         // For a sector that has kept a write, all earlier ones count too.
         let mut kept = std::collections::HashSet::new();
         for write in std::mem::take(&mut self.writes).iter().rev() {
-            let end = write.file.metadata()?.len().min(write.offset + write.old.len() as u64);
+            let length = write.file.metadata()?.len();
+            let end = length.min(write.offset + write.old.len() as u64);
+            let mut is_all_lost = true;
             for sector in write.offset / SECTOR..end.div_ceil(SECTOR) {
                 if kept.contains(&(write.inode, sector)) || !random.random_bool(loss) {
                     kept.insert((write.inode, sector));
+                    is_all_lost = false;
                     continue;
                 }
 
+                has_lost = true;
                 let from = write.offset.max(sector * SECTOR);
                 let to = end.min((sector + 1) * SECTOR).max(from);
                 write
                     .file
                     .write_all_at(&write.old[(from - write.offset) as usize..(to - write.offset) as usize], from)?;
             }
+            if is_all_lost && end == length && write.old_length < length && random.random() {
+                write.file.set_len(write.old_length)?;
+            }
         }
-        Ok(())
+        Ok(has_lost)
     }
 }
 
@@ -110,5 +138,19 @@ mod tests {
         };
 
         assert_eq!(BTreeSet::from_iter((0..100).map(outcome)), ["aaa", "aba", "abc"].map(String::from).into());
+    }
+
+    #[test]
+    fn a_lost_end_is_missing_or_has_zeros() {
+        let outcome = |seed| {
+            let file = File::from(memfd_create("disk", MemfdFlags::CLOEXEC).unwrap());
+            let mut unsynced = UnsyncedWrites::default();
+            unsynced.add(&file, 0, 1).unwrap();
+            file.write_all_at(b"a", 0).unwrap();
+            unsynced.cut_power(&mut StdRng::seed_from_u64(seed)).unwrap();
+            io::read_to_string(&file).unwrap()
+        };
+
+        assert_eq!(BTreeSet::from_iter((0..100).map(outcome)), ["", "\0", "a"].map(String::from).into());
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use rustix::process::Signal;
 use crate::control::Order;
 use crate::error::{KernelError, Result};
 use crate::journal::Journal;
-use crate::machine::{Hardware, Machine, MachineId};
+use crate::machine::{Hardware, Machine, MachineId, Mishap, ROOT};
 use crate::network::Network;
 use crate::process::Process;
 use crate::scheduler::{Choice, Resumption, Thread, Wait, WaitingThreads};
@@ -36,6 +37,7 @@ pub struct RunSummary {
     /// Of all messages and writes to disks, with their times.
     pub hash: u64,
     pub simulated: Duration,
+    pub mishaps: Vec<Mishap>,
 }
 
 pub struct Kernel {
@@ -49,6 +51,9 @@ pub struct Kernel {
     pub(crate) random: StdRng,
     /// The time since the start.
     pub(crate) now: Duration,
+    /// The file system of the run.
+    pub(crate) device: u64,
+    pub(crate) mishaps: Vec<Mishap>,
     /// By machine.
     busy_turns: BTreeMap<u8, u32>,
 }
@@ -80,6 +85,8 @@ impl Kernel {
             journal: Journal::new(trace),
             random: StdRng::seed_from_u64(seed),
             now: Duration::ZERO,
+            device: std::fs::metadata(ROOT)?.dev(),
+            mishaps: Vec::new(),
             busy_turns: BTreeMap::new(),
         };
 
@@ -88,7 +95,12 @@ impl Kernel {
         while kernel.processes.contains_key(&id) {
             kernel.step()?;
         }
-        Ok(RunSummary { status: child.wait()?, hash: kernel.journal.hash(), simulated: kernel.now })
+        Ok(RunSummary {
+            status: child.wait()?,
+            hash: kernel.journal.hash(),
+            simulated: kernel.now,
+            mishaps: kernel.mishaps,
+        })
     }
 
     pub(crate) fn machine(&mut self, id: MachineId) -> &mut Machine {
@@ -139,6 +151,7 @@ impl Kernel {
             Resumption::Interrupt(signal) => Outcome::Interrupt(signal),
             Resumption::Synced(scope) => {
                 self.machine(machine).unsynced.end_sync(scope);
+                self.machine(machine).renames.end_sync(scope);
                 Outcome::Answer(Reply::Value(0))
             }
         };
@@ -163,6 +176,10 @@ impl Kernel {
             Outcome::Clone { is_thread } => return self.give_birth(process, &call, is_thread),
             Outcome::Exec => return self.exec(process, &call),
             Outcome::ExitThread => return self.end_thread(process, &call).map(|()| None),
+            Outcome::Trapped { cuts_power: false } => return self.kill(process).map(|()| None),
+            Outcome::Trapped { cuts_power: true } => {
+                return self.cut_power(self.processes[&process].machine).map(|()| None);
+            }
         }
 
         let next = self.next_call(process, call.thread)?;
@@ -265,6 +282,7 @@ impl Kernel {
     fn obey(&mut self) -> Result<()> {
         let mut text = [0; 1024];
         let length = self.control.read(&mut text)?;
+        let mut had_trap = false;
         match serde_json::from_slice(&text[..length])? {
             Order::Set(machine, hardware) => self.set_hardware(machine, hardware)?,
             Order::Cut(from, to) => self.network.cuts.push((from, to)),
@@ -273,8 +291,11 @@ impl Kernel {
                     self.network.cuts.remove(position);
                 }
             }
+            Order::SetTrap(machine, trap) => {
+                had_trap = std::mem::replace(&mut self.machine(machine).trap, trap).is_some()
+            }
         }
-        Ok(self.control.write_all(&[0])?)
+        Ok(self.control.write_all(&[had_trap.into()])?)
     }
 
     fn set_hardware(&mut self, machine: MachineId, hardware: Hardware) -> Result<()> {
@@ -288,13 +309,21 @@ impl Kernel {
         }
 
         if hardware.is_off && !before.is_off {
-            self.network.silence(machine);
-            let doomed = self.processes.values().filter(|process| process.machine == machine).map(|process| process.id);
-            for process in Vec::from_iter(doomed) {
-                self.kill(process)?;
-            }
-            self.machines[usize::from(machine.0)].unsynced.cut_power(&mut self.random)?;
+            self.cut_power(machine)?;
         }
+        Ok(())
+    }
+
+    fn cut_power(&mut self, machine: MachineId) -> Result<()> {
+        self.network.silence(machine);
+        let doomed = self.processes.values().filter(|process| process.machine == machine).map(|process| process.id);
+        for process in Vec::from_iter(doomed) {
+            self.kill(process)?;
+        }
+
+        let machine = &mut self.machines[usize::from(machine.0)];
+        self.mishaps.extend(machine.unsynced.cut_power(&mut self.random)?.then_some(Mishap::LostWrite));
+        self.mishaps.extend(machine.renames.cut_power(&mut self.random).then_some(Mishap::LostRename));
         Ok(())
     }
 }

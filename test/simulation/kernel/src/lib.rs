@@ -8,7 +8,8 @@
 //! |---|---|
 //! | Processes, memory, pipes, signals, files | Clocks, randomness, futexes, the order of threads |
 //! | Reading and writing a socket | TCP between [`MachineId`]s: addresses, delays, partitions, keepalive |
-//! | The page cache | Syncs, a full disk, and what a power cut does to unsynced `pwrite`s |
+//! | Interfaces, and their own addresses | Ethernet frames, ARP, and addresses with a lifetime |
+//! | The page cache | Syncs, a full or failing disk, and what a power cut does to unsynced writes and renames |
 //!
 //! Clocks are read without a system call, so `test/chaos/preload` takes them from a file for each machine.
 //! A thread that waits in any other system call fails the run. Start reading at [`Kernel::run`].
@@ -16,11 +17,14 @@
 mod control;
 mod disk;
 mod error;
+mod files;
 mod journal;
 mod kernel;
+mod link;
 mod machine;
 mod network;
 mod process;
+mod renames;
 mod scheduler;
 mod seccomp;
 mod sockets;
@@ -30,4 +34,4 @@ mod system_calls;
 pub use control::{Control, Order};
 pub use error::KernelError;
 pub use kernel::{Kernel, RunSummary};
-pub use machine::{Hardware, MachineId, ROOT};
+pub use machine::{Defect, Hardware, MachineId, Mishap, ROOT, Trap};

@@ -17,6 +17,7 @@ use rustix::io::Errno;
 
 use crate::error::Result;
 use crate::journal::Journal;
+use crate::link::Link;
 use crate::machine::{Machine, MachineId};
 use crate::process::Process;
 use crate::sys::ChangedFiles;
@@ -87,6 +88,8 @@ pub(crate) struct Socket {
     pub error: Option<Errno>,
     pub outbox: VecDeque<(Duration, Packet)>,
     peer: Option<usize>,
+    /// The machine that had the remote address at the start of the connection, if that is a lent one.
+    holder: Option<MachineId>,
     /// When the other side last confirmed something, or had nothing to confirm.
     pub heard: Duration,
 }
@@ -94,8 +97,13 @@ pub(crate) struct Socket {
 impl Socket {
     fn destination(&self) -> Option<MachineId> {
         let address = *self.remote?.ip();
-        if address.is_loopback() { Some(self.machine) } else { MachineId::all().find(|it| it.address() == address) }
+        let owner = MachineId::all().find(|it| it.address() == address);
+        if address.is_loopback() { Some(self.machine) } else { owner.or(self.holder) }
     }
+}
+
+fn is_open(cuts: &[(MachineId, MachineId)], machines: &[Machine], from: MachineId, to: MachineId) -> bool {
+    !cuts.contains(&(from, to)) && [from, to].iter().all(|it| !machines[usize::from(it.0)].hardware.is_off)
 }
 
 pub(crate) struct Network {
@@ -108,6 +116,7 @@ pub(crate) struct Network {
     /// The sockets whose wire may have something to read.
     unread: BTreeSet<usize>,
     pub cuts: Vec<(MachineId, MachineId)>,
+    pub link: Link,
     wires: ChangedFiles,
     checked: Duration,
     buffer: Vec<u8>,
@@ -123,6 +132,7 @@ impl Network {
             sending: BTreeSet::new(),
             unread: BTreeSet::new(),
             cuts: Vec::new(),
+            link: Link::new()?,
             wires,
             checked: Duration::ZERO,
             buffer: vec![0; PACKET_BYTES_MAX],
@@ -154,6 +164,7 @@ impl Network {
             error: None,
             outbox: VecDeque::new(),
             peer: None,
+            holder: None,
             heard: Duration::ZERO,
         });
         Ok((id, end.into()))
@@ -175,11 +186,12 @@ impl Network {
 
     pub fn next_due(&self) -> Duration {
         let packets = self.sending.iter().filter_map(|id| Some(self.sockets[*id].outbox.front()?.0));
-        packets.fold(self.checked + KEEPALIVE_CHECK, Duration::min)
+        packets.chain(self.link.next_due()).fold(self.checked + KEEPALIVE_CHECK, Duration::min)
     }
 
     /// After a power cut, nobody hears that the machine's sockets have closed.
     pub fn silence(&mut self, machine: MachineId) {
+        self.link.silence(machine);
         for socket in self.sockets.iter_mut().filter(|socket| socket.machine == machine) {
             socket.state = SocketState::Finished;
             socket.wire = None;
@@ -195,6 +207,7 @@ impl Network {
         random: &mut impl Rng,
         journal: &mut Journal,
     ) -> Result<bool> {
+        self.link.collect(machines, now, journal)?;
         self.unread.extend(self.wires.take()?);
         let has_order = self.unread.remove(&CONTROL);
 
@@ -242,18 +255,23 @@ impl Network {
         }
     }
 
-    fn is_open(&self, machines: &[Machine], from: MachineId, to: MachineId) -> bool {
-        !self.cuts.contains(&(from, to)) && [from, to].iter().all(|it| !machines[usize::from(it.0)].hardware.is_off)
+    /// The machine that gets the socket's packets now, if they go to a lent address.
+    fn holder_for(&self, id: usize, machines: &[Machine], now: Duration) -> Option<MachineId> {
+        let socket = &self.sockets[id];
+        let holders = self.link.holders(*socket.remote?.ip(), now);
+        let heard = holders.iter().rfind(|holder| is_open(&self.cuts, machines, **holder, socket.machine));
+        if holders.contains(&socket.machine) { Some(socket.machine) } else { heard.copied() }
     }
 
     /// Whether the socket's packets arrive, and whether the answers do.
     fn ways(&self, machines: &[Machine], id: usize) -> (bool, bool) {
         let socket = &self.sockets[id];
         let Some(other) = socket.destination() else { return (false, false) };
-        (self.is_open(machines, socket.machine, other), self.is_open(machines, other, socket.machine))
+        (is_open(&self.cuts, machines, socket.machine, other), is_open(&self.cuts, machines, other, socket.machine))
     }
 
     pub fn deliver(&mut self, machines: &[Machine], now: Duration, processes: &BTreeMap<i32, Process>) -> Result<()> {
+        self.link.deliver(machines, now, |from, to| is_open(&self.cuts, machines, from, to));
         let is_due = |socket: &Socket| socket.outbox.front().is_some_and(|(due, _)| *due <= now);
         for id in Vec::from_iter(self.sending.iter().copied().filter(|id| is_due(&self.sockets[*id]))) {
             while is_due(&self.sockets[id]) {
@@ -277,6 +295,13 @@ impl Network {
 
     /// Returns the error that ends the sender's connection, if any.
     fn deliver_first(&mut self, id: usize, machines: &[Machine], now: Duration) -> Result<Option<Errno>> {
+        if let Some(holder) = self.holder_for(id, machines, now) {
+            let socket = &mut self.sockets[id];
+            if socket.holder.replace(holder) != Some(holder) && socket.peer.is_some() {
+                return Ok(Some(Errno::CONNRESET));
+            }
+        }
+
         let (arrives, is_answered) = self.ways(machines, id);
         let Some((_, packet)) = self.sockets[id].outbox.pop_front() else { return Ok(None) };
         let peer = self.sockets[id].peer.filter(|peer| self.sockets[*peer].wire.is_some());

@@ -1,9 +1,12 @@
 //! The memory and files of a simulated process.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::{OwnedFd, RawFd};
+use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -44,6 +47,14 @@ impl Process {
         let mut bytes = vec![0; length as usize];
         self.memory.read_exact_at(&mut bytes, address)?;
         Ok(bytes)
+    }
+
+    pub fn read_path(&self, address: u64) -> io::Result<PathBuf> {
+        let mut bytes = vec![0; libc::PATH_MAX as usize];
+        // The memory may end soon after the path.
+        let length = self.memory.read_at(&mut bytes, address)?;
+        bytes.truncate(bytes.iter().position(|byte| *byte == 0).unwrap_or(length));
+        Ok(OsString::from_vec(bytes).into())
     }
 
     pub fn read_int(&self, address: u64) -> io::Result<i32> {

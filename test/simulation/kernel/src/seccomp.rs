@@ -34,15 +34,31 @@ pub(crate) enum Reply {
     Real,
 }
 
+/// A call that goes straight to the real kernel if one of its arguments has this value.
+pub(crate) struct Exemption {
+    pub number: c_long,
+    pub argument: u32,
+    pub value: u32,
+}
+
 /// Makes these calls of this thread, and of all that it starts, go to the returned file.
-pub(crate) fn install_filter(numbers: &[c_long]) -> io::Result<OwnedFd> {
+pub(crate) fn install_filter(numbers: &[c_long], exemptions: &[Exemption]) -> io::Result<OwnedFd> {
     let statement = |code: u32, k: u32| sock_filter { code: code as u16, jt: 0, jf: 0, k };
     let rule = |number: c_long, action: u32| {
         let unless_equal = sock_filter { jf: 1, ..statement(libc::BPF_JMP | libc::BPF_JEQ, number as u32) };
         [unless_equal, statement(libc::BPF_RET, action)]
     };
 
-    let mut rules = vec![statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0)];
+    let load = |offset: u32| statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset);
+
+    let mut rules = Vec::new();
+    for Exemption { number, argument, value } in exemptions {
+        let unless_that_call = sock_filter { jf: 3, ..statement(libc::BPF_JMP | libc::BPF_JEQ, *number as u32) };
+        let place = std::mem::offset_of!(libc::seccomp_data, args) as u32 + 8 * argument;
+        rules.extend([load(0), unless_that_call, load(place)]);
+        rules.extend(rule((*value).into(), libc::SECCOMP_RET_ALLOW));
+    }
+    rules.push(load(0));
     rules.extend(numbers.iter().flat_map(|number| rule(*number, libc::SECCOMP_RET_USER_NOTIF)));
     // The C library then takes `clone`.
     rules.extend(rule(libc::SYS_clone3, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32));

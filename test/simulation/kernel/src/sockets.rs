@@ -1,4 +1,4 @@
-//! The system calls for TCP. The machines have no IPv6. Other sockets are real, in a namespace without interfaces.
+//! The system calls for TCP and for the link. The machines have no IPv6. Other sockets are real, but no interface is up.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -11,6 +11,7 @@ use rustix::io::Errno;
 
 use crate::error::{KernelError, Result};
 use crate::kernel::Kernel;
+use crate::link::address_change;
 use crate::network::{PLUG, Packet, SocketState, around};
 use crate::process::Process;
 use crate::seccomp::{Call, Reply};
@@ -20,12 +21,18 @@ const FIRST_FREE_PORT: u16 = 32_768;
 
 impl Kernel {
     pub(crate) fn socket_call(&mut self, process: i32, call: &Call) -> Result<Reply> {
-        if call.number == libc::SYS_socket {
-            return self.socket(process, call);
+        match call.number {
+            libc::SYS_socket => return self.socket(process, call),
+            libc::SYS_sendto => return self.send_to(process, call),
+            _ => {}
         }
 
         let Ok(end) = self.processes[&process].file(call.int(0)) else { return Ok(Reply::Real) };
-        let Some(id) = self.network.find(&end)? else { return Ok(Reply::Real) };
+        let Some(id) = self.network.find(&end)? else {
+            // There is only one link.
+            let is_settled = call.number == libc::SYS_bind && self.network.link.has_socket(&end)?;
+            return Ok(if is_settled { DONE } else { Reply::Real });
+        };
         match call.number {
             libc::SYS_bind => self.bind(process, call, id),
             libc::SYS_connect => self.connect(process, call, id, end),
@@ -51,8 +58,26 @@ impl Kernel {
                 let (id, end) = self.network.open(self.processes[&process].machine)?;
                 self.hand_over(process, call, id, &end)
             }
+            libc::AF_PACKET => {
+                let protocol = (call.int(2) as u16).to_ne_bytes();
+                let end = self.network.link.open(self.processes[&process].machine, protocol)?;
+                Ok(Reply::Value(self.listener.give(call, &end)?.into()))
+            }
             _ => Ok(Reply::Real),
         }
+    }
+
+    /// Takes over a netlink request that lends or deletes an address. The real kernel then only confirms an empty one.
+    fn send_to(&mut self, process: i32, call: &Call) -> Result<Reply> {
+        let process = &self.processes[&process];
+        let [_, message, length, _, receiver, _] = call.arguments;
+        let is_netlink = i32::from(u16::from_ne_bytes(process.read(receiver)?)) == libc::AF_NETLINK;
+        if is_netlink && let Some((address, lifetime)) = address_change(&process.read_bytes(message, length)?) {
+            self.network.link.lend(process.machine, address, self.now + lifetime);
+            let kind = std::mem::offset_of!(libc::nlmsghdr, nlmsg_type) as u64;
+            process.write(message + kind, &(libc::NLMSG_NOOP as u16).to_ne_bytes())?;
+        }
+        Ok(Reply::Real)
     }
 
     fn hand_over(&mut self, process: i32, call: &Call, id: usize, end: &OwnedFd) -> Result<Reply> {

@@ -1,4 +1,4 @@
-//! What each system call does in the simulation. Those for TCP are in [`sockets`](crate::sockets).
+//! What each system call does in the simulation. Others are in [`sockets`](crate::sockets) and [`files`](crate::files).
 
 use std::ffi::c_long;
 use std::fs::File;
@@ -12,10 +12,10 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 
 use crate::error::{KernelError, Result};
+use crate::files::RENAME;
 use crate::kernel::Kernel;
-use crate::network::around;
 use crate::scheduler::{Resumption, Wait};
-use crate::seccomp::{Call, Reply};
+use crate::seccomp::{Call, Exemption, Reply};
 use crate::sys;
 
 /// Only x86-64 has these older forms.
@@ -37,7 +37,11 @@ pub(crate) const HANDLED: &[c_long] = &[
     libc::SYS_ppoll,
     libc::SYS_read,
     libc::SYS_getrandom,
+    libc::SYS_write,
     libc::SYS_pwrite64,
+    RENAME,
+    libc::SYS_renameat,
+    libc::SYS_renameat2,
     libc::SYS_fsync,
     libc::SYS_fdatasync,
     libc::SYS_clone,
@@ -56,6 +60,15 @@ pub(crate) const HANDLED: &[c_long] = &[
     libc::SYS_getpeername,
     libc::SYS_setsockopt,
     libc::SYS_getsockopt,
+    libc::SYS_sendto,
+];
+
+/// These are frequent, and need nothing: the output of a program, the wake-up of a runtime, and data for a connection.
+pub(crate) const EXEMPT: &[Exemption] = &[
+    Exemption { number: libc::SYS_write, argument: 0, value: 1 },
+    Exemption { number: libc::SYS_write, argument: 0, value: 2 },
+    Exemption { number: libc::SYS_write, argument: 2, value: 8 },
+    Exemption { number: libc::SYS_sendto, argument: 5, value: 0 },
 ];
 
 /// The chance that another thread runs right after it was woken.
@@ -72,9 +85,12 @@ pub(crate) enum Outcome {
     },
     Exec,
     ExitThread,
+    Trapped {
+        cuts_power: bool,
+    },
 }
 
-const REAL: Outcome = Outcome::Answer(Reply::Real);
+pub(crate) const REAL: Outcome = Outcome::Answer(Reply::Real);
 
 /// The thread goes on, but others may run first.
 fn in_turn(reply: Reply) -> Outcome {
@@ -104,7 +120,8 @@ impl Kernel {
             libc::SYS_ppoll => self.poll(process, call, time(2)?),
             libc::SYS_read => self.read(process, call),
             libc::SYS_getrandom => self.give_random_bytes(process, call),
-            libc::SYS_pwrite64 => self.write_at(process, call),
+            libc::SYS_write | libc::SYS_pwrite64 => self.write(process, call),
+            RENAME | libc::SYS_renameat | libc::SYS_renameat2 => self.rename(process, call),
             libc::SYS_fsync | libc::SYS_fdatasync => self.sync(process, call),
             libc::SYS_clone => Ok(Outcome::Clone { is_thread: call.int(0) & libc::CLONE_THREAD != 0 }),
             libc::SYS_execve => Ok(Outcome::Exec),
@@ -209,31 +226,6 @@ impl Kernel {
         self.random.fill_bytes(&mut bytes);
         self.processes[&process].write(call.arguments[0], &bytes)?;
         Ok(Outcome::Answer(Reply::Value(bytes.len() as i64)))
-    }
-
-    fn write_at(&mut self, process: i32, call: &Call) -> Result<Outcome> {
-        let [_, address, length, offset, ..] = call.arguments;
-        let process = &self.processes[&process];
-        let machine = &mut self.machines[usize::from(process.machine.0)];
-        let file = process.file(call.int(0))?;
-        if machine.hardware.is_disk_full && offset + length > file.metadata()?.len() {
-            return Ok(Outcome::Answer(Reply::Error(Errno::NOSPC)));
-        }
-
-        machine.unsynced.add(&file, offset, length as usize)?;
-        self.journal.note(self.now, "write", offset, &process.read_bytes(address, length)?);
-        Ok(REAL)
-    }
-
-    fn sync(&mut self, process: i32, call: &Call) -> Result<Outcome> {
-        let process = &self.processes[&process];
-        let machine = &self.machines[usize::from(process.machine.0)];
-        let file = process.file(call.int(0))?;
-        // Servers tell each other the age of their key files, so that must come from the simulated clock.
-        file.set_modified(std::time::UNIX_EPOCH + machine.time(self.now, true))?;
-
-        let scope = machine.unsynced.begin_sync(&file)?;
-        Ok(Outcome::Wait(Wait::Sync(scope), Some(self.now + around(machine.hardware.sync_time, &mut self.random))))
     }
 
     fn send_signal(&mut self, sender: i32, call: &Call) -> Result<Outcome> {

@@ -1,6 +1,5 @@
 //! Clients that note all that they see. Each request goes to a random server, also to one that is cut off.
 
-mod ledger;
 mod namespaces;
 mod registers;
 mod watchers;
@@ -18,14 +17,14 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-pub use self::ledger::LEDGER;
-use crate::api::{Api, SERVERS};
+use crate::api::Api;
+use crate::cluster::Cluster;
 use crate::random::seeded;
 
 const REGISTER_CLIENTS: u32 = 2;
 const WATCHERS: usize = 2;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Observations {
     /// The operations of each register, by its name.
     pub registers: std::collections::BTreeMap<String, Vec<Operation>>,
@@ -33,14 +32,14 @@ pub struct Observations {
     /// The writes to registers.
     pub writes: Vec<Acknowledged>,
     pub watchers: Vec<Watcher>,
-    /// The names of the Secrets whose creation was acknowledged.
-    pub ledger: Vec<String>,
     /// Each server that did not know a namespace after its creation, with that namespace.
     pub denied_namespaces: Vec<(String, String)>,
 }
 
-pub struct Clients {
-    pub servers: Vec<Api>,
+/// Each round has its own.
+pub struct Clients<'a> {
+    cluster: &'a Cluster,
+    namespace: String,
     /// The revision before the first register.
     first_revision: u64,
     /// Orders the starts and ends of operations, and gives each write its own value.
@@ -52,11 +51,13 @@ fn revision_of(object: &Value) -> u64 {
     object.resource_version().parse().expect("a revision")
 }
 
-impl Clients {
-    pub async fn start(api: &Api) -> Result<Self> {
-        let namespace = api.send("POST", "/api/v1/namespaces", &json!({ "metadata": { "name": "clients" } })).await?;
+impl<'a> Clients<'a> {
+    pub async fn start(cluster: &'a Cluster, api: &Api, round: usize) -> Result<Self> {
+        let namespace = json!({ "metadata": { "name": format!("clients-{round}") } });
+        let namespace = api.send("POST", "/api/v1/namespaces", &namespace).await?;
         let clients = Self {
-            servers: SERVERS.into_iter().map(Api::of_server).collect::<Result<_>>()?,
+            cluster,
+            namespace: namespace.name().to_owned(),
             first_revision: revision_of(&namespace),
             counter: Cell::default(),
             seen: RefCell::default(),
@@ -70,12 +71,16 @@ impl Clients {
         let registers =
             join_all((0..REGISTER_CLIENTS).map(|number| self.use_registers(seeded((seed, "client", number)))));
         let namespaces = self.use_new_namespaces(seeded((seed, "namespaces")));
-        tokio::join!(registers, namespaces, self.keep_ledger(seeded((seed, "ledger"))));
+        tokio::join!(registers, namespaces);
     }
 
     /// Never returns.
     pub async fn watch(&self, seed: u64) {
         join_all((0..WATCHERS).map(|number| self.follow_registers(number, seeded((seed, "watcher", number))))).await;
+    }
+
+    fn maps(&self) -> String {
+        format!("/api/v1/namespaces/{}/configmaps", self.namespace)
     }
 
     fn tick(&self) -> u64 {
@@ -85,6 +90,7 @@ impl Clients {
     /// Pauses for up to this time, and chooses a server.
     async fn next_server(&self, pause: Duration, random: &mut StdRng) -> &Api {
         tokio::time::sleep(pause.mul_f64(random.random())).await;
-        &self.servers[random.random_range(0..self.servers.len())]
+        let servers = self.cluster.servers();
+        self.cluster.api_of(&servers[random.random_range(0..servers.len())])
     }
 }

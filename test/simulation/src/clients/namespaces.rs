@@ -7,26 +7,26 @@ use rand::rngs::StdRng;
 use serde_json::json;
 
 use super::Clients;
-use crate::api::SERVERS;
-use crate::cluster::name_of;
 
 const PAUSE: Duration = Duration::from_secs(20);
 
-impl Clients {
+impl Clients<'_> {
     pub(super) async fn use_new_namespaces(&self, mut random: StdRng) {
         loop {
             let api = self.next_server(PAUSE, &mut random).await;
-            let name = format!("new-{}", self.tick());
+            let name = format!("{}-new-{}", self.namespace, self.tick());
             let object = json!({ "metadata": { "name": name } });
             if api.send("POST", "/api/v1/namespaces", &object).await.is_err() {
                 continue;
             }
 
             let path = format!("/api/v1/namespaces/{name}/configmaps?dryRun=All");
-            let answers = join_all(self.servers.iter().map(|server| server.send("POST", &path, &object))).await;
-            for (server, answer) in SERVERS.into_iter().zip(answers) {
+            let servers = self.cluster.servers();
+            let answers =
+                join_all(servers.iter().map(|server| self.cluster.api_of(server).send("POST", &path, &object))).await;
+            for (server, answer) in servers.iter().zip(answers) {
                 if answer.is_err_and(|failure| failure.is(404)) {
-                    self.seen.borrow_mut().denied_namespaces.push((name_of(server), name.clone()));
+                    self.seen.borrow_mut().denied_namespaces.push((server.name.clone(), name.clone()));
                 }
             }
         }

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 use super::{Clients, revision_of};
 use crate::api::{Answer, Api};
 
-pub const MAPS: &str = "/api/v1/namespaces/clients/configmaps";
 pub const LABEL: &str = "register";
 const REGISTERS: [&str; 2] = ["a", "b"];
 const PAUSE: Duration = Duration::from_millis(800);
@@ -22,12 +21,12 @@ pub fn value_of(map: &Value) -> u64 {
     map.str_at("data/value").parse().expect("a number")
 }
 
-impl Clients {
+impl Clients<'_> {
     pub(super) async fn create_registers(&self, api: &Api) -> Answer<()> {
         for name in REGISTERS {
             let begun = self.tick();
             let map = json!({ "metadata": { "name": name, "labels": { LABEL: "" } }, "data": { "value": begun.to_string() } });
-            self.note_write(&api.send("POST", MAPS, &map).await?, begun);
+            self.note_write(&api.send("POST", &self.maps(), &map).await?, begun);
             self.note(name, Operation { action: Action::Write(begun), begun, ended: Some(self.tick()) });
         }
         Ok(())
@@ -42,16 +41,18 @@ impl Clients {
     }
 
     /// A write that was lost shows only in a later read.
-    pub async fn read_all_registers(&self, api: &Api) -> Answer<()> {
-        for name in REGISTERS {
-            self.read(api, name).await?;
+    pub async fn read_all_registers(&self) -> Answer<()> {
+        for server in self.cluster.servers() {
+            for name in REGISTERS {
+                self.read(self.cluster.api_of(server), name).await?;
+            }
         }
         Ok(())
     }
 
     async fn read(&self, api: &Api, name: &str) -> Answer {
         let begun = self.tick();
-        let map = api.get(&format!("{MAPS}/{name}")).await?;
+        let map = api.get(&format!("{}/{name}", self.maps())).await?;
         self.note(name, Operation { action: Action::Read(Some(value_of(&map))), begun, ended: Some(self.tick()) });
         Ok(map)
     }
@@ -63,7 +64,7 @@ impl Clients {
         let position = self.note(map.name(), Operation { action: swap, begun, ended: None });
 
         map["data"]["value"] = begun.to_string().into();
-        let action = match api.send("PUT", &format!("{MAPS}/{}", map.name()), &map).await {
+        let action = match api.send("PUT", &format!("{}/{}", self.maps(), map.name()), &map).await {
             Ok(written) => {
                 self.note_write(&written, begun);
                 swap

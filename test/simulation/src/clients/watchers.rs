@@ -7,21 +7,21 @@ use futures::StreamExt as _;
 use histories::watch::{Change, Event, Watcher};
 use rand::rngs::StdRng;
 
-use super::registers::{LABEL, MAPS, value_of};
+use super::registers::{LABEL, value_of};
 use super::{Clients, revision_of};
 use crate::api::{Answer, Api, ApiFailure};
 
 const PAUSE: Duration = Duration::from_secs(2);
 const SECONDS: u64 = 10;
 
-impl Clients {
+impl Clients<'_> {
     /// After 410, a client has to list again. It then counts as another watcher.
     pub(super) async fn follow_registers(&self, number: usize, mut random: StdRng) {
         let mut position = self.add_watcher(number, self.first_revision);
         loop {
             let api = self.next_server(PAUSE, &mut random).await;
             if self.watch_once(api, position).await.is_err_and(|failure| failure.is(410))
-                && let Ok(list) = api.get(MAPS).await
+                && let Ok(list) = api.get(&self.maps()).await
             {
                 position = self.add_watcher(number, revision_of(&list));
             }
@@ -37,7 +37,7 @@ impl Clients {
     async fn watch_once(&self, api: &Api, position: usize) -> Answer<()> {
         let from = self.seen.borrow().watchers[position].until;
         let options = format!("labelSelector={LABEL}&allowWatchBookmarks=true&timeoutSeconds={SECONDS}");
-        let lines = api.watch(&format!("{MAPS}?watch=1&resourceVersion={from}&{options}")).await?;
+        let lines = api.watch(&format!("{}?watch=1&resourceVersion={from}&{options}", self.maps())).await?;
         tokio::pin!(lines);
 
         while let Some(Ok(line)) = lines.next().await {

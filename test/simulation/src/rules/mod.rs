@@ -1,20 +1,22 @@
 //! What must hold whatever goes wrong. Each file has one rule, and returns a line for each violation.
 
 mod bound_once;
-mod equal_data;
+pub mod equal_data;
 mod linearizable;
+pub mod no_empty_cluster;
 mod no_lost_write;
-mod no_panic;
+pub mod no_panic;
 mod one_leader;
 mod one_restart;
 mod permits;
 mod settles;
+pub mod stands_back;
 mod watches;
 
 use crate::api::Api;
-use crate::clients::Clients;
+use crate::clients::{Clients, Observations};
 use crate::cluster::Cluster;
-use crate::history::Record;
+use crate::history::{Record, timelines};
 
 /// The first lines of a rule say enough.
 const LINES_MAX: usize = 3;
@@ -27,25 +29,50 @@ fn named<const RULES: usize>(results: [(&str, Vec<String>); RULES]) -> Vec<Strin
     lines
 }
 
-/// The rules for what the machines have done.
+/// The rules for what the machines have done. Those about leaders and pods hold within each timeline.
 pub fn judge_history(records: &[Record]) -> Vec<String> {
-    named([
-        ("no_panic", no_panic::violations(records)),
-        ("one_leader", one_leader::violations(records)),
-        ("one_restart", one_restart::violations(records)),
-        ("bound_once", bound_once::violations(records)),
-        ("permits", permits::violations(records)),
-    ])
+    let mut lines =
+        named([("no_panic", no_panic::violations(records)), ("stands_back", stands_back::violations(records))]);
+    for records in timelines(records) {
+        lines.extend(named([
+            ("one_leader", one_leader::violations(records)),
+            ("one_restart", one_restart::violations(records)),
+            ("bound_once", bound_once::violations(records)),
+            ("permits", permits::violations(records)),
+        ]));
+    }
+    lines
 }
 
-/// The rules for the time after the last fault, and for what the clients have seen.
-pub async fn judge_outcome(cluster: &Cluster, api: &Api, clients: &Clients) -> Vec<String> {
-    let as_lines = |outcome: anyhow::Result<()>| Vec::from_iter(outcome.err().map(|error| format!("{error:#}")));
-    named([
-        ("settles", as_lines(settles::check(cluster, api, &clients.servers).await)),
-        ("no_lost_write", as_lines(no_lost_write::check(clients).await)),
-        ("equal_data", as_lines(equal_data::check(cluster, &clients.servers).await)),
-        ("watches", watches::violations(clients).await),
-        ("linearizable", linearizable::violations(&clients.seen.borrow())),
-    ])
+fn as_lines(outcome: anyhow::Result<()>) -> Vec<String> {
+    Vec::from_iter(outcome.err().map(|error| format!("{error:#}")))
+}
+
+/// The rules for the time after the last fault of a round, and for what the clients have seen. If the history has forked,
+/// only what they had seen before counts, and the ledger alone judges the rest.
+pub async fn judge_outcome(
+    cluster: &Cluster,
+    api: &Api,
+    clients: &Clients<'_>,
+    before_fork: Option<Observations>,
+) -> Vec<String> {
+    let unsettled = named([("settles", as_lines(settles::check(cluster, api).await))]);
+    if !unsettled.is_empty() {
+        return unsettled;
+    }
+
+    let mut lines = named([
+        ("no_lost_write", as_lines(no_lost_write::check(cluster).await)),
+        ("equal_data", as_lines(equal_data::check(cluster).await)),
+    ]);
+    if before_fork.is_none() {
+        lines.extend(named([
+            ("linearizable", as_lines(clients.read_all_registers().await.map_err(Into::into))),
+            ("watches", as_lines(watches::wait_for_newest(clients).await)),
+        ]));
+    }
+
+    let seen = before_fork.unwrap_or_else(|| clients.seen.borrow().clone());
+    lines.extend(named([("watches", watches::gaps(&seen)), ("linearizable", linearizable::violations(&seen))]));
+    lines
 }

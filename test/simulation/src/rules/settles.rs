@@ -9,19 +9,20 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::api::Api;
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::Cluster;
+use crate::host::NODES;
 use crate::node::is_ready;
 use crate::stories::WORKLOADS;
 
 const LIMIT: Duration = Duration::from_mins(2);
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-pub async fn check(cluster: &Cluster, api: &Api, servers: &[Api]) -> Result<()> {
+pub async fn check(cluster: &Cluster, api: &Api) -> Result<()> {
     let begun = Instant::now();
     loop {
         sleep(LOOK_EVERY).await;
         let outcome = async {
-            check_machines(cluster, api, servers).await?;
+            check_machines(cluster, api).await?;
             check_applications(api).await
         };
         match outcome.await {
@@ -31,10 +32,11 @@ pub async fn check(cluster: &Cluster, api: &Api, servers: &[Api]) -> Result<()> 
     }
 }
 
-async fn check_machines(cluster: &Cluster, api: &Api, servers: &[Api]) -> Result<()> {
-    for (server, host) in servers.iter().zip(cluster.servers()) {
-        server.get_text("/readyz").await.with_context(|| format!("{} is not ready", host.name))?;
+async fn check_machines(cluster: &Cluster, api: &Api) -> Result<()> {
+    for server in cluster.servers() {
+        cluster.api_of(server).get_text("/readyz").await.with_context(|| format!("{} is not ready", server.name))?;
     }
+    ensure!(!cluster.form.has_vip() || cluster.vip_answers().await, "the cluster does not answer at its virtual IP");
 
     let nodes = api.list("/api/v1/nodes").await?;
     ensure!(nodes.len() == NODES.len(), "there are {} nodes", nodes.len());

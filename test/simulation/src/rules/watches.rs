@@ -2,26 +2,28 @@
 
 use std::time::Duration;
 
+use anyhow::{Result, bail};
+
 use crate::clients::{Clients, Observations};
 
 const CATCH_UP_SECONDS: u32 = 60;
 
-pub async fn violations(clients: &Clients) -> Vec<String> {
+pub async fn wait_for_newest(clients: &Clients<'_>) -> Result<()> {
     let has_caught_up = |seen: &Observations| {
         let newest = seen.writes.iter().filter_map(|write| write.revision).max();
         seen.watchers.iter().any(|watcher| Some(watcher.until) >= newest)
     };
     for _ in 0..CATCH_UP_SECONDS {
         if has_caught_up(&clients.seen.borrow()) {
-            return gaps(&clients.seen.borrow());
+            return Ok(());
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    vec!["no watcher gets the newest write".to_owned()]
+    bail!("no watcher gets the newest write")
 }
 
 /// Nobody watches between a 410 and the next list.
-fn gaps(seen: &Observations) -> Vec<String> {
+pub fn gaps(seen: &Observations) -> Vec<String> {
     let is_watched =
         |revision| seen.watchers.iter().any(|watcher| (watcher.from + 1..=watcher.until).contains(&revision));
     let writes = seen.writes.iter().filter(|write| write.revision.is_some_and(is_watched));
