@@ -33,7 +33,8 @@ pub(crate) fn missed_point<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume)
     let own = own_stamp(facts, volume)?;
     let copied = copies(facts, volume).filter_map(|(_, _, held)| held.stamp.as_ref()?.point.as_ref());
     // The versions alone deal with the copy of a rival.
-    let copied = copied.filter(|point| own.version.covers(&point.version));
+    let known = disks::known_version(facts, volume)?;
+    let copied = copied.filter(|point| known.covers(&point.version));
     own.missed_point(volume.record.reached.iter().chain(copied))
 }
 
@@ -49,20 +50,20 @@ pub(crate) fn missed_standby<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolum
     missed.max_by_key(|copy| copy.recency.counter)
 }
 
-/// The intact backups of this volume that have a point. Only this cluster and those that have had the directory count,
+/// The intact backups of this volume that have a point. Only this cluster and those that have had the volume count,
 /// because any other may have been a rehearsal.
 pub(crate) fn backup_points<'a>(
     facts: &'a ClusterFacts,
     volume: &'a LocalVolume,
 ) -> impl Iterator<Item = (&'a BackupEntry, &'a TimelinePoint)> {
-    let own = own_stamp(facts, volume);
+    let known = disks::known_version(facts, volume);
     let repository = volume.repository();
     let intact =
         facts.backups.entries.iter().filter(move |entry| {
             entry.repository == repository && entry.origin == BackupOrigin::Own && !entry.is_damaged
         });
     intact.filter_map(|entry| Some((entry, entry.description.point.as_ref()?))).filter(move |(_, point)| {
-        point.version.cluster == facts.cluster || own.is_some_and(|own| own.version.has_known(&point.version.cluster))
+        point.version.cluster == facts.cluster || known.is_some_and(|known| known.has_known(&point.version.cluster))
     })
 }
 
