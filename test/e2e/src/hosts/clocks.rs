@@ -55,7 +55,7 @@ pub fn leap() -> anyhow::Result<()> {
 
 /// Sets the clocks, and waits until the hosts have noticed. Without the kernel's report they look every ten seconds, and
 /// would miss a leap that is undone sooner.
-fn set_clocks(clocks: &[Faults], day: i64, hosts: &[Host]) -> anyhow::Result<()> {
+pub(super) fn set_clocks(clocks: &[Faults], day: i64, hosts: &[Host]) -> anyhow::Result<()> {
     let jumps =
         |host: &Host| fs::read_to_string(host.log_path()).map(|log| log.matches("system clock was changed").count());
     let earlier = hosts.iter().map(jumps).collect::<Result<Vec<_>, _>>()?;

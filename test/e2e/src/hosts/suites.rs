@@ -79,6 +79,8 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("small_disks_and_deleted_claims_lose_nothing", super::volumes::small_disks::keep_all_data),
     ("every_workload_returns_or_is_named", super::volumes::coverage::named),
     ("volumes_follow_the_disks", super::volumes::disks::followed),
+    ("a_restored_disk_replaces_no_newer_copy", super::volumes::restored_disks::stand_back),
+    ("schedules_survive_a_fast_clock", super::volumes::fast_clock::schedules_go_on),
     ("a_drain_loses_no_commit", super::volumes::drains::lose_nothing),
     ("a_standby_copy_takes_over", super::volumes::standby::takes_over),
     ("machines_leave_with_their_data_safe", super::machines::leave),
@@ -164,8 +166,11 @@ pub const LONG: &[(&str, Scenario)] = &[
 pub const BUSY: [&str; 1] = ["a_busy_machine_raises_no_alarm"];
 
 /// These need the preloaded library, for wrong clocks.
-pub const PRELOADED: [&str; 2] =
-    ["bad_joins_are_refused_and_tokens_live_and_end", "certificates_follow_a_leaping_clock"];
+pub const PRELOADED: [&str; 3] = [
+    "bad_joins_are_refused_and_tokens_live_and_end",
+    "certificates_follow_a_leaping_clock",
+    "schedules_survive_a_fast_clock",
+];
 
 /// These need other servers, and run only if they are named: see `test/cluster/fleet`.
 pub const FLEET: &[(&str, Scenario)] = &[

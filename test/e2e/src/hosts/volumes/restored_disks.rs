@@ -1,0 +1,96 @@
+//! A machine returns from an older image of its disk, while a standby copy or a backup has later writes.
+
+use anyhow::ensure;
+use k8s_openapi::jiff::Timestamp;
+
+use super::application::Application;
+use super::{STORAGE, lean_hosts, standby_class, time};
+use crate::host::shell;
+use crate::hosts::Host;
+use crate::hosts::scenarios::explained;
+use crate::hosts::together::{start, step};
+use crate::kubectl::eventually;
+
+const AGENT: usize = 1;
+
+pub fn stand_back() -> anyhow::Result<()> {
+    explained(lean_hosts(1, 1)?, |hosts| {
+        step("nodes are Ready", || start(hosts, 1, " --volume-backups --disable-snapshots"))?;
+        hosts[0].kubectl()?.apply(&standby_class(""))?;
+        step("the standby copy outlives a restored disk", || newer_standby_copy(hosts))?;
+        step("the backups expose a restored disk and store", || newer_backup(hosts))
+    })
+}
+
+fn shop(hosts: &[Host]) -> anyhow::Result<Application<'_>> {
+    Application::new(hosts, "shop", "often", &["data", "log"])
+}
+
+fn write_and_copy(hosts: &[Host], word: &str) -> anyhow::Result<()> {
+    let app = shop(hosts)?;
+    app.write(word)?;
+    let written = Timestamp::now();
+    eventually(|| {
+        let row = app.row()?;
+        ensure!(time(&row["standby"]["time"])? > written, "it has no new standby copy: {row}");
+        Ok(())
+    })
+}
+
+/// Waits for the verdict. The status must have one problem for it, and no pod may have started.
+fn until_named(hosts: &[Host], app: &Application<'_>, namespace: &str) -> anyhow::Result<()> {
+    app.until_state("two versions")?;
+    let status = hosts[0].command(&hosts[0].program).arg("status").output()?;
+    let said = String::from_utf8_lossy(&status.stdout);
+    ensure!(!status.status.success() && said.matches("the disk of agent-1 has gone back").count() == 1, "{said}");
+
+    eventually(|| shell(&format!("grep -r missed {}/_stamps", hosts[AGENT].path(STORAGE).display())))?;
+    let exec = hosts[0].kubectl()?.run(&format!("-n {namespace} exec db-0 -- true"));
+    ensure!(exec.is_err(), "a pod runs on the older data");
+    Ok(())
+}
+
+fn newer_standby_copy(hosts: &mut [Host]) -> anyhow::Result<()> {
+    shop(hosts)?.apply()?;
+    shop(hosts)?.expect("blank blank")?;
+    write_and_copy(hosts, "yesterday")?;
+    hosts[AGENT].back_up_disk()?;
+    write_and_copy(hosts, "precious")?;
+
+    hosts[AGENT].restore_disk()?;
+    hosts[AGENT].relaunch()?;
+    let app = shop(hosts)?;
+    until_named(hosts, &app, "shop")?;
+    hosts[0].coracle("recover --yes")?;
+    app.expect("precious precious")?;
+    // This cluster has no schedule.
+    app.volume("backup --all")?;
+    eventually(|| hosts[0].coracle("status"))?;
+    app.delete()
+}
+
+fn notes(hosts: &[Host]) -> anyhow::Result<Application<'_>> {
+    Application::new(hosts, "notes", "local-path", &["data"])
+}
+
+/// The directory of the backups is no part of the images.
+fn newer_backup(hosts: &mut [Host]) -> anyhow::Result<()> {
+    notes(hosts)?.apply()?;
+    notes(hosts)?.expect("blank")?;
+    notes(hosts)?.write("yesterday")?;
+    notes(hosts)?.volume("backup data-db-0")?;
+    hosts.iter_mut().try_for_each(Host::back_up_disk)?;
+    notes(hosts)?.write("precious")?;
+    notes(hosts)?.volume("backup data-db-0")?;
+
+    hosts.iter_mut().try_for_each(Host::restore_disk)?;
+    hosts.iter_mut().try_for_each(Host::relaunch)?;
+    let app = notes(hosts)?;
+    until_named(hosts, &app, "notes")?;
+    app.refused("backup data-db-0", &["has gone back"])?;
+
+    app.volume("choose data-db-0 --node agent-1")?;
+    app.expect("yesterday")?;
+    app.volume("backup data-db-0")?;
+    eventually(|| hosts[0].coracle("status")).map(drop)
+}
