@@ -236,7 +236,8 @@ pub(crate) fn learn_version(facts: &ClusterFacts, volume: &LocalVolume, record: 
         record.forget_directory();
         record.keep_old_directories();
     }
-    if stamp.version.cluster == facts.cluster {
+    // A store that has gone back may give an epoch twice, and each of the two stamps then looks like news.
+    if stamp.version.cluster == facts.cluster && record.version.as_ref() != Some(&stamp.version) {
         record.version_time = Some(facts.now);
     }
     record.version = Some(stamp.version.clone());

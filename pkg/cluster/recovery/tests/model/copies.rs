@@ -141,10 +141,12 @@ impl World {
         let awaiting: Vec<_> = self.store.volumes.iter().filter(|it| it.awaits_last_backup()).cloned().collect();
         let (mut volumes, mut writes) = (Vec::<LocalVolume>::new(), Vec::new());
         for volume in awaiting {
+            let is_refused = self.answers(&volume.node) && self.node_refuses(&volume, true);
             let machine = self.machines.get(&volume.node);
             let data = machine.and_then(|machine| machine.read(&volume.name, None).ok()).unwrap_or_default();
             let is_possible = self.answers(&volume.node)
                 && !self.is_bucket_busy
+                && !is_refused
                 && machine.is_some_and(|machine| !machine.is_full)
                 && CopyObstacle::of(&volume, &self.store.line.id).is_none();
 
