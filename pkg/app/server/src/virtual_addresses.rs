@@ -91,7 +91,7 @@ impl VirtualAddresses {
         let config = virtual_ip::Config {
             cluster: storage.cluster_id(),
             summary: Arc::new(move || summary.summary(fitness.borrow().has_api)),
-            has_left_cluster: Arc::new(move || member.is_removed()),
+            is_outdated: Arc::new(move || member.verdict().is_some()),
             conflicting_cluster: context.conflicting_cluster.clone(),
             fitness: self.fitness.subscribe(),
             can_hand_over: self.can_hand_over.clone(),

@@ -69,8 +69,8 @@ pub struct Config {
     pub cluster: Option<u64>,
     /// Describes the cluster. It is asked at the start, and while another cluster is heard.
     pub summary: Arc<dyn Fn() -> ClusterSummary + Send + Sync>,
-    /// Whether this server was removed or is outdated. Then no next start takes over its addresses.
-    pub has_left_cluster: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Whether this server's data is outdated. Then it drops the addresses at once, and sends no further heartbeat.
+    pub is_outdated: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Is told of another cluster that wants the same addresses.
     pub conflicting_cluster: watch::Sender<Option<ConflictingCluster>>,
     pub fitness: watch::Receiver<HolderEligibility>,

@@ -64,11 +64,16 @@ impl Speaker<'_> {
                 () = changed(self.holders.as_ref()), if speaks => SpeakerEvent::Addresses,
                 message = self.neighbours.next() => SpeakerEvent::Message(message?),
             };
+            if (self.config.is_outdated)() {
+                break;
+            }
             is_informed = self.handle(&event).await?;
         }
         // In the other cases, the addresses expire soon, after the kernel has sent the rest of the last responses.
-        if (self.config.has_left_cluster)() {
+        if (self.config.is_outdated)() {
             self.announcer.set(BTreeMap::new(), |_| false).await;
+            self.config.can_hand_over.send_replace(false);
+            shutdown.triggered().await;
         } else if self.election.own.holds() && !self.election.can_hand_over() {
             self.announcer.renew(RESTART).await;
         }

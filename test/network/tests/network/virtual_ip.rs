@@ -76,7 +76,7 @@ impl Server {
                 let config = Config {
                     cluster: Some(1),
                     summary: Arc::new(|| ClusterSummary { usage: None, origin: 1, timeline: 0, since: None }),
-                    has_left_cluster: Arc::new(|| false),
+                    is_outdated: Arc::new(|| false),
                     conflicting_cluster: watch::Sender::default(),
                     fitness: told,
                     can_hand_over: watch::Sender::default(),
