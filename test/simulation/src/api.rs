@@ -14,7 +14,7 @@ use pki::{CertificateAuthority, KeyPair, TlsIdentity};
 use serde_json::Value;
 use simulated_kernel::MachineId;
 
-use crate::sandbox;
+use crate::paths;
 
 /// The cluster's files that a client needs. The director copies them from the first server.
 pub const TRUST: [&str; 3] = ["server-ca.crt", "client-ca.crt", "client-ca.key"];
@@ -56,7 +56,7 @@ impl Api {
     }
 
     fn new(servers: ServerList, user: &str) -> Result<Self> {
-        let [trusted, certificate, key] = TRUST.map(|name| fs::read(sandbox::path(name)));
+        let [trusted, certificate, key] = TRUST.map(|name| fs::read(paths::path(name)));
         let authority =
             CertificateAuthority::from_pem(&certificate?, KeyPair::from_pem(&key?)?)?.context("wrong key")?;
         let group = if user.starts_with("system:node:") { "system:nodes" } else { "system:masters" };

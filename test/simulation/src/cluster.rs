@@ -25,7 +25,7 @@ use crate::ledger::Ledger;
 use crate::plan::Form;
 use crate::planted::{PlantedBug, VERDICT_FILE};
 use crate::random::seeded;
-use crate::{disks, sandbox};
+use crate::{disks, paths, sandbox};
 
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
@@ -110,7 +110,7 @@ impl Cluster {
 
     /// The second and the third server join in turn, or at the same time.
     pub async fn start(self: &Rc<Self>, join_in_turn: bool) -> Result<()> {
-        fs::write(sandbox::path("audit.yaml"), AUDIT_POLICY)?;
+        fs::write(paths::path("audit.yaml"), AUDIT_POLICY)?;
         for position in 0..self.hosts.len() {
             let cluster = self.clone();
             spawn_local(async move { cluster.keep_service(&cluster.hosts[position]).await.expect("a service starts") });
@@ -122,7 +122,7 @@ impl Cluster {
             sleep(Duration::from_millis(100)).await;
         }
         for name in TRUST {
-            fs::copy(first.disk().join("server/tls").join(name), sandbox::path(name))?;
+            fs::copy(first.disk().join("server/tls").join(name), paths::path(name))?;
         }
 
         let apis = self.servers().iter().map(|server| Api::at(server.id.address())).collect::<Result<_>>()?;

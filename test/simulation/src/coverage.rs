@@ -5,9 +5,9 @@ use std::fmt::{self, Debug, Display};
 
 use simulated_kernel::Mishap;
 
-use crate::administrator::Act;
-use crate::faults::Fault;
 use crate::history::{LogText, Record};
+use crate::kinds::Act;
+use crate::kinds::Fault;
 use crate::plan::Form;
 
 /// Begins a line on the standard error of a seed's process. The rest of it names what was reached.

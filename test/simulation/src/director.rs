@@ -17,7 +17,7 @@ use crate::history::Happening;
 use crate::plan::{Plan, Round};
 use crate::planted::PlantedBug;
 use crate::random::seeded;
-use crate::{coverage, faults, ledger, rules, stories};
+use crate::{coverage, faults, ledger, ledger_writer, rules, stories};
 
 /// For each phase. A run that needs more hangs.
 const PHASE_LIMIT: Duration = Duration::from_mins(10);
@@ -25,7 +25,7 @@ const PHASE_LIMIT: Duration = Duration::from_mins(10);
 pub fn run(seed: u64, bug: Option<PlantedBug>) -> Result<()> {
     let control = Control::enter().context("this needs Linux 5.9 with seccomp")?;
     crate::block_on(async {
-        let plan = Plan::new(seed, bug);
+        let plan = bug.map_or_else(|| Plan::deal(seed), PlantedBug::plan);
         let cluster = Rc::new(Cluster::new(control, seed, plan.form, bug)?);
         let outcome = play(&cluster, &plan, seed).await;
 
@@ -75,7 +75,11 @@ async fn play_round(
     seed: u64,
 ) -> Result<Vec<String>> {
     let users = async {
-        tokio::join!(clients.work(seed), ledger::keep(cluster, seed), stories::play(api, seeded((seed, "stories"))))
+        tokio::join!(
+            clients.work(seed),
+            ledger_writer::keep(cluster, seed),
+            stories::play(api, seeded((seed, "stories")))
+        )
     };
     let before_fork = tokio::select! {
         outcome = timeout(PHASE_LIMIT, cause_trouble(cluster, clients, round, seed)) => {

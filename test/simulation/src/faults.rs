@@ -17,60 +17,8 @@ use crate::cluster::{Cluster, CommandEnd};
 use crate::coverage::{self, Success};
 use crate::history::{LogText, Record};
 use crate::host::Host;
+use crate::kinds::Fault;
 use crate::random;
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Fault {
-    Crash,
-    Restart,
-    PowerCut,
-    /// Just before one of the first syncs of a start, which write the small files.
-    PowerCutAtStart,
-    /// All servers, at one instant.
-    Blackout,
-    Isolation,
-    /// Between two machines, in one direction or both.
-    Partition,
-    Pause,
-    SlowDisk,
-    FullDisk,
-    FailingDisk,
-    SlowNetwork,
-    ClockStep,
-    /// For long enough that its pods move.
-    LostNode,
-    Settings,
-    Rotation,
-    /// A server is removed, and joins again with a blank disk.
-    Replacement,
-}
-
-impl Fault {
-    pub const ALL: [Self; 17] = [
-        Self::Crash,
-        Self::Restart,
-        Self::PowerCut,
-        Self::PowerCutAtStart,
-        Self::Blackout,
-        Self::Isolation,
-        Self::Partition,
-        Self::Pause,
-        Self::SlowDisk,
-        Self::FullDisk,
-        Self::FailingDisk,
-        Self::SlowNetwork,
-        Self::ClockStep,
-        Self::LostNode,
-        Self::Settings,
-        Self::Rotation,
-        Self::Replacement,
-    ];
-
-    /// Those that fit into the round of an act.
-    pub fn short() -> Vec<Self> {
-        Self::ALL.into_iter().filter(|fault| !matches!(fault, Self::LostNode | Self::Replacement)).collect()
-    }
-}
 
 /// In seconds. Pods with permits move after 80.
 const NODE_ABSENCE: Range<f64> = 40.0..120.0;

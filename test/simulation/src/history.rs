@@ -6,7 +6,7 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt as _;
 use tokio::time::Instant;
 
-use crate::administrator::Act;
+use crate::kinds::Act;
 
 /// What the director or a rule looks for in the log of a server. A campaign must see each of them.
 #[derive(Clone, Copy, Debug)]

@@ -13,8 +13,8 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::paths;
 use crate::plan::Form;
-use crate::sandbox;
 
 pub const NODES: [u8; 3] = [4, 5, 6];
 pub const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 10);
@@ -87,11 +87,11 @@ impl Host {
 
     /// Its data directory.
     pub fn disk(&self) -> PathBuf {
-        sandbox::path(&self.name)
+        paths::path(&self.name)
     }
 
     pub fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(sandbox::path(program));
+        let mut command = Command::new(paths::path(program));
         command.env_clear().envs(self.id.variables()).stdin(Stdio::null());
         command.env("CORACLE_DATA_DIR", self.disk());
         command.env("CORACLE_KUBECONFIG_OUTPUT", self.disk().join("kubeconfig"));
@@ -108,7 +108,7 @@ impl Host {
         let mut command = self.command("coracle");
         command.args(["server", "--disable-agent", "--token", TOKEN, "--node-name", &self.name]);
         command.args(["--node-ip", &self.id.address().to_string(), "--audit-log-path=-", "--audit-policy-file"]);
-        command.arg(sandbox::path("audit.yaml"));
+        command.arg(paths::path("audit.yaml"));
         command.args(form.has_vip().then(|| format!("--vip={VIP}")));
         command.args(self.joins.get().map(|address| format!("--server={}", url_of(address))));
         command.args(self.joins_without_vote.get().then_some("--non-voting"));

@@ -5,24 +5,15 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use futures::future::join_all;
-use rand::Rng as _;
-use rand::rngs::StdRng;
 use serde_json::json;
 
 use crate::api::{Answer, Api};
-use crate::cluster::Cluster;
-use crate::history::Happening;
-use crate::host::Host;
-use crate::random::seeded;
 
 pub const PATH: &str = "/api/v1/namespaces/ledger/secrets";
 /// The key of an entry in the store ends with this and its number.
 const KEY: &str = "ledger/entry-";
 const DIGITS: usize = 5;
-const PAUSE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Duty {
@@ -55,34 +46,14 @@ pub async fn create_namespace(api: &Api) -> Answer<()> {
     api.send("POST", "/api/v1/namespaces", &json!({ "metadata": { "name": "ledger" } })).await.map(drop)
 }
 
-/// Writes through each server, so that one that is away does not hold up the others. Never returns.
-pub async fn keep(cluster: &Cluster, seed: u64) {
-    join_all(
-        cluster.servers().iter().map(|server| write_through(cluster, server, seeded((seed, server.id.0, "ledger")))),
-    )
-    .await;
-}
-
-async fn write_through(cluster: &Cluster, server: &Host, mut random: StdRng) {
-    loop {
-        tokio::time::sleep(PAUSE.mul_f64(random.random())).await;
-        let (number, sent) = (cluster.ledger.add(server.is_dropped.get()), cluster.history.now());
-        let secret = json!({ "metadata": { "name": name_of(number) }, "stringData": { "name": name_of(number) } });
-        if cluster.api_of(server).send("POST", PATH, &secret).await.is_ok() {
-            cluster.ledger.acknowledge(number);
-            cluster.history.add(&server.name, Happening::Acknowledged { number, sent });
-        }
-    }
-}
-
 impl Ledger {
-    fn add(&self, may_go: bool) -> usize {
+    pub fn add(&self, may_go: bool) -> usize {
         let mut entries = self.0.borrow_mut();
         entries.push(Entry { acknowledged: None, duty: if may_go { Duty::MayGo } else { Duty::Stay } });
         entries.len() - 1
     }
 
-    fn acknowledge(&self, number: usize) {
+    pub fn acknowledge(&self, number: usize) {
         let mut entries = self.0.borrow_mut();
         entries[number].acknowledged = Some(entries.len());
     }

@@ -81,7 +81,7 @@ pub async fn run(number: u8, servers: &[u8]) -> Result<()> {
 
 /// While this file exists, the node's kubelet hangs. Its guard, which is another process on a real node, goes on.
 pub fn hang_marker(node: &str) -> PathBuf {
-    crate::sandbox::path(&format!("{node}.hangs"))
+    crate::paths::path(&format!("{node}.hangs"))
 }
 
 fn stored_record(node: &Value) -> Option<PermitRecord> {

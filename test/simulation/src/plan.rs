@@ -7,9 +7,8 @@ use std::time::Duration;
 use rand::Rng as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
-use crate::administrator::{Act, ActKind};
-use crate::faults::Fault;
-use crate::planted::PlantedBug;
+use crate::kinds::Fault;
+use crate::kinds::{Act, ActKind};
 use crate::random::seeded;
 
 /// The first seed of a group has one long round without an act. The others share the acts.
@@ -81,11 +80,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn new(seed: u64, bug: Option<PlantedBug>) -> Self {
-        bug.map_or_else(|| Self::deal(seed), PlantedBug::plan)
-    }
-
-    fn deal(seed: u64) -> Self {
+    pub fn deal(seed: u64) -> Self {
         let mut random = seeded((seed / GROUP, "cards"));
         let mut acts = Vec::from_iter(Act::all());
         acts.shuffle(&mut random);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use simulated_kernel::Defect;
 
-use crate::administrator::{Act, ActKind};
-use crate::faults::Fault;
+use crate::kinds::Fault;
+use crate::kinds::{Act, ActKind};
 use crate::plan::{Form, Plan, Round};
 
 /// Where a server notes that it is outdated, below its data directory.

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::fd::AsFd as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -13,16 +13,13 @@ use simulated_kernel::{Kernel, MachineId, ROOT};
 
 use crate::coverage;
 use crate::host::NODES;
+use crate::paths::path;
 use crate::plan::Form;
 use crate::planted::PlantedBug;
 
 /// Begins the last line on standard error, which has the hash and the simulated milliseconds.
 pub const SUMMARY: &str = "summary ";
 const CPU_SECONDS_MAX: u64 = 300;
-
-pub fn path(name: &str) -> PathBuf {
-    Path::new(ROOT).join(name)
-}
 
 /// The process must be the first of its namespaces.
 pub fn run(seed: u64, bug: Option<PlantedBug>, trace: Option<&Path>) -> Result<()> {

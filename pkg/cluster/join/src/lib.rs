@@ -17,5 +17,6 @@ pub mod protocol;
 pub mod redirection;
 mod serving_certificate;
 
+pub use client::balanced::server_address;
 pub use cluster_client::ClusterClient;
 pub use error::{Error, LockoutReason, ServerProblem, TokenProblem};

@@ -56,7 +56,7 @@ pub(crate) fn are_related(own: &StoreOwner, other: &ClusterLineage) -> bool {
 pub fn is_distinct(data_dir: &Path, peers: &[String], url: &str, token: &str) -> bool {
     let own = std::fs::read_to_string(data_dir.join("server/token")).unwrap_or_default();
     let (Ok(own), Ok(given)) = (JoinToken::parse(&own), JoinToken::parse(token)) else { return false };
-    let machine = resolve(&client::balanced::server_address(url).unwrap_or_default());
+    let machine = resolve(&join::server_address(url).unwrap_or_default());
 
     own.secret != given.secret && !peers.iter().flat_map(|peer| resolve(peer)).any(|ip| machine.contains(&ip))
 }

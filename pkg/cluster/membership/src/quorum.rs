@@ -56,8 +56,9 @@ pub fn removal(storage: &Storage) -> Option<StartError> {
 pub async fn keep_verdict(data_dir: &Path, verdict: &Verdict) {
     let db = data_dir.join("server/db");
     let mut backoff = Backoff::new(RECORD_RETRY_FIRST, RECORD_RETRY_MAX);
+    let mut has_logged = false;
     while let Err(error) = record_verdict(&db, verdict) {
-        if client::should_log(&db) {
+        if !std::mem::replace(&mut has_logged, true) {
             tracing::error!(%error, "cannot record that this server's data is outdated; serving nothing, and retrying");
         }
         backoff.wait().await;

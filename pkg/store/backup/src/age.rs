@@ -5,7 +5,6 @@ use apimachinery::stored_time;
 use jiff::Timestamp;
 
 use crate::archive::SnapshotHeader;
-use crate::directory::ListedSnapshot;
 
 /// [`stored_time::is_in_future`] for Unix times in seconds.
 pub fn is_in_future(time: i64, now: i64) -> bool {
@@ -13,15 +12,8 @@ pub fn is_in_future(time: i64, now: i64) -> bool {
     stored_time::is_in_future(time, now)
 }
 
-/// Sorts snapshots, oldest first. One from the future comes right after those whose history it continues.
-pub(crate) fn sort_snapshots(all: &mut [ListedSnapshot], now: i64) {
-    let headers: Vec<SnapshotHeader> = all.iter().map(|listed| listed.header.clone()).collect();
-    all.sort_by_cached_key(|ListedSnapshot { name, header, .. }| {
-        (credible_time(header, &headers, now), header.revision, header.created, name.clone())
-    });
-}
-
-fn credible_time(own: &SnapshotHeader, all: &[SnapshotHeader], now: i64) -> u64 {
+/// The time by which a snapshot is sorted among `all`.
+pub(crate) fn credible_time(own: &SnapshotHeader, all: &[SnapshotHeader], now: i64) -> u64 {
     let is_credible = |header: &SnapshotHeader| !is_in_future(header.created.cast_signed(), now);
     if is_credible(own) {
         return own.created;
@@ -38,6 +30,7 @@ fn continues(later: &SnapshotHeader, earlier: &SnapshotHeader) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::directory::{ListedSnapshot, sort_snapshots};
 
     #[test]
     fn a_snapshot_from_the_future_keeps_its_place_in_the_history() {

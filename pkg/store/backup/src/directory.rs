@@ -136,7 +136,7 @@ pub fn list(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
             all.extend(look(directory, name)?);
         }
     }
-    age::sort_snapshots(&mut all, Timestamp::now().as_second());
+    sort_snapshots(&mut all, Timestamp::now().as_second());
     Ok(all)
 }
 
@@ -181,6 +181,14 @@ pub fn prune(directory: &Path, name: &str, node: &str, keep: usize) -> Result<Ve
         fs::remove_file(&path).map_err(Error::io(&path))?;
     }
     Ok(ours)
+}
+
+/// Sorts snapshots, oldest first. One from the future comes right after those whose history it continues.
+pub(crate) fn sort_snapshots(all: &mut [ListedSnapshot], now: i64) {
+    let headers: Vec<SnapshotHeader> = all.iter().map(|listed| listed.header.clone()).collect();
+    all.sort_by_cached_key(|ListedSnapshot { name, header, .. }| {
+        (age::credible_time(header, &headers, now), header.revision, header.created, name.clone())
+    });
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::location::VolumeLocation;
 use crate::retention::Retention;
 pub use crate::stamp::ClaimName;
 use crate::stamp::DataStamp;
-use crate::timeline::{Timeline, TimelinePoint};
+use crate::stamp::timeline::{Timeline, TimelinePoint};
 
 /// The kubelet's path for jobs, and the protocol to which a request there upgrades.
 pub const PATH: &str = "/volumeJobs";

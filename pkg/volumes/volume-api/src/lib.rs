@@ -37,7 +37,6 @@ pub mod retention;
 pub mod room;
 pub mod stamp;
 pub mod standby;
-pub mod timeline;
 pub mod volume;
 pub mod volume_operation;
 pub mod wire;

@@ -14,12 +14,8 @@ use crate::files::RepositoryName;
 use crate::job::Progress;
 use crate::location::VolumeLocation;
 use crate::operation::{Operation, OperationOutcome};
-use crate::stamp::DataVersion;
-use crate::timeline::{NewerData, TimelinePoint};
-
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
-}
+use crate::stamp::timeline::{NewerData, TimelinePoint};
+use crate::stamp::{DataVersion, is_default};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::counter::CopyCounter;
 use crate::job::Progress;
-use crate::record::is_default;
 use crate::stamp::DataVersion;
-use crate::timeline::Timeline;
+use crate::stamp::is_default;
+use crate::stamp::timeline::Timeline;
 
 pub const DEFINITION: &str = include_str!("volume_operation.yaml");
 /// Keeps an operation that is deleted until it is rolled back.

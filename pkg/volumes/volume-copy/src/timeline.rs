@@ -1,11 +1,11 @@
-//! Keeps the [`volume_api::timeline`] of a directory while it gives a backup or a standby copy.
+//! Keeps the [`volume_api::stamp::timeline`] of a directory while it gives a backup or a standby copy.
 
 use std::io;
 
 use jiff::Timestamp;
 use volume_api::job::{BackupPolicy, VolumeToSave};
 use volume_api::location::VolumeLocation;
-use volume_api::timeline::{Timeline, TimelinePoint};
+use volume_api::stamp::timeline::{Timeline, TimelinePoint};
 
 use crate::error::{AtPath as _, Error, Result};
 use crate::repository::{VolumeRepository, dated};

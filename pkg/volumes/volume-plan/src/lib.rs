@@ -4,7 +4,7 @@
 //! | Module | Question |
 //! |---|---|
 //! | [`disks`] | Where is a volume's data, according to the nodes? Start reading here |
-//! | [`timelines`] | Has a directory gone back behind its copies? |
+//! | [`disks::timelines`] | Has a directory gone back behind its copies? |
 //! | [`versions`] | To which data can a claim return? |
 //! | [`resolve()`] | Which source and node does an operation take for each claim? |
 //! | [`operation`] | What is the next step of an operation? |
@@ -24,7 +24,6 @@ mod recency;
 mod refusal;
 mod resolve;
 pub mod survey;
-pub mod timelines;
 pub mod upkeep;
 pub mod versions;
 

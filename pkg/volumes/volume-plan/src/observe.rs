@@ -14,9 +14,9 @@ use volume_api::inventory::{self, InventoryError, InventoryRequest};
 use volume_api::lines::ClusterLine;
 use volume_api::volume::LocalVolume;
 
+use crate::disks::timelines;
 use crate::facts::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts};
 use crate::hand_written::recognize;
-use crate::timelines;
 
 /// The number of nodes that are asked at a time.
 const PARALLEL_REPORTS: usize = 64;

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use volume_api::catalogue::BackupEntry;
 use volume_api::counter::CopyCounter;
 use volume_api::inventory::{DataRole, HeldData};
+use volume_api::stamp::timeline::TimelinePoint;
 use volume_api::stamp::{DataStamp, DataVersion};
-use volume_api::timeline::TimelinePoint;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Recency<'a> {

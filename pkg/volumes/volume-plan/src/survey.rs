@@ -14,10 +14,11 @@ use volume_api::volume::{LocalVolume, VolumeError};
 use volume_api::volume_operation::VolumeOperation;
 use volume_api::{data_report, report};
 
-pub use crate::disks::claim_of;
+use crate::disks::timelines;
 use crate::disks::{self, DataVerdict};
+pub use crate::disks::{claim_of, settled_verdict as verdict};
 use crate::facts::{ClusterFacts, NodeFacts, NodeReport};
-use crate::{observe, timelines, versions};
+use crate::{observe, versions};
 
 /// For all nodes together. People ask for the status just when a machine has failed.
 const REPORT_PATIENCE: Duration = Duration::from_secs(5);
@@ -93,12 +94,6 @@ pub async fn running_operations(client: &Client) -> kube::Result<Vec<VolumeOpera
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
         listed => Ok(listed?.into_iter().filter(|operation| !operation.status.step.has_ended()).collect()),
     }
-}
-
-/// `None` while the controller changes the volume's directories.
-pub fn verdict(facts: &ClusterFacts, volume: &LocalVolume) -> Option<DataVerdict> {
-    let is_changing = volume.operation().is_some() || volume.record.operation.is_some() || volume.is_ending();
-    (!is_changing).then(|| disks::verdict(facts, volume))
 }
 
 /// The volume with the record that the nodes' reports justify.

@@ -10,7 +10,6 @@ use volume_api::volume::LocalVolume;
 use crate::disks::{self, DataVerdict, UNDONE, claim_of, common_standby};
 use crate::facts::ClusterFacts;
 use crate::recency::Recency;
-use crate::survey;
 
 /// The upkeep sets the directories of a node that has returned aside one by one, within this time.
 const SET_ASIDE_TOGETHER: SignedDuration = SignedDuration::from_mins(1);
@@ -179,7 +178,7 @@ pub fn counterpart<'a>(facts: &'a ClusterFacts, claim: &ObjectKey, of: &ClaimVer
 
 /// The version that a person means by the choice of this node, unless that is the volume's directory there.
 pub fn meant_by_choice<'a>(facts: &'a ClusterFacts, volume: &LocalVolume, node: &str) -> Option<ClaimVersion<'a>> {
-    match survey::verdict(facts, volume)? {
+    match disks::settled_verdict(facts, volume)? {
         DataVerdict::Present => replaced_on(facts, volume, node),
         DataVerdict::WentBack if node != volume.node => {
             let is_copy =

@@ -15,7 +15,6 @@ mod commands;
 pub mod remedies;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -31,49 +30,12 @@ use self::commands::Takeover;
 use crate::cluster::Cluster;
 use crate::history::Happening;
 use crate::host::Host;
-use crate::{coverage, disks, random, sandbox};
+use crate::kinds::{Act, ActKind};
+use crate::{coverage, disks, paths, random};
 
 /// An image or a snapshot is taken within this time after the start of the round. The act follows it.
 pub const PRELUDE: Duration = Duration::from_secs(12);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-
-#[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub enum ActKind {
-    OlderDisk,
-    /// On all servers, from different moments.
-    OlderDisks,
-    BlankDisk,
-    Reset,
-    Restore,
-    Rejoin,
-}
-
-impl ActKind {
-    pub const ALL: [Self; 6] =
-        [Self::OlderDisk, Self::OlderDisks, Self::BlankDisk, Self::Reset, Self::Restore, Self::Rejoin];
-
-    /// About so many syncs belong to it, with those of the next start.
-    fn syncs(self) -> u32 {
-        match self {
-            Self::OlderDisk | Self::OlderDisks | Self::Rejoin => 8,
-            Self::Reset => 16,
-            Self::BlankDisk | Self::Restore => 64,
-        }
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Hash)]
-pub struct Act {
-    pub kind: ActKind,
-    /// A kill or a power cut interrupts the command, or the first start after it.
-    pub has_kill: bool,
-}
-
-impl fmt::Debug for Act {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{:?}{}", self.kind, if self.has_kill { " with a kill" } else { "" })
-    }
-}
 
 /// What the administrator has put by for an act.
 #[derive(Default)]
@@ -232,7 +194,7 @@ async fn take_image<'a>(cluster: &Cluster, server: &'a Host, delay: Duration) ->
         sleep(LOOK_EVERY).await;
     }
 
-    let image = sandbox::path(&format!("{}.image", server.name));
+    let image = paths::path(&format!("{}.image", server.name));
     cluster.history.note("admin", &format!("taking an image of {}", server.name));
     disks::copy(&server.disk(), &image)?;
     Ok((server, image))

@@ -7,7 +7,7 @@ use volume_api::inventory::{DataRole, HeldData};
 use volume_api::job::{JobError, Task};
 use volume_api::location::VolumeLocation;
 use volume_api::stamp::DataStamp;
-use volume_api::timeline::Timeline;
+use volume_api::stamp::timeline::Timeline;
 
 /// The application only appends, and no two writes are equal. So older data is a prefix of newer data.
 pub type Writes = Vec<u64>;

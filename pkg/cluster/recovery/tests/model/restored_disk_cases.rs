@@ -1,6 +1,6 @@
 //! Single histories in which a disk returns from an older image.
 
-use volume_api::timeline::NewerData;
+use volume_api::stamp::timeline::NewerData;
 use volume_api::volume_operation::OperationAction;
 use volume_plan::{survey, versions};
 

@@ -7,10 +7,11 @@ use jiff::Timestamp;
 use rand::seq::IndexedRandom as _;
 use volume_api::catalogue::BackupOrigin;
 use volume_api::inventory::DataRole;
-use volume_api::timeline::{NewerData, TimelinePoint};
+use volume_api::stamp::timeline::{NewerData, TimelinePoint};
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::OperationStatus;
-use volume_plan::{ClusterFacts, timelines};
+use volume_plan::ClusterFacts;
+use volume_plan::disks::timelines;
 
 use crate::machine::{Machine, Writes};
 use crate::world::{PlantedBug, Store, World};

@@ -7,8 +7,8 @@ use volume_api::record::Beginning;
 use volume_api::report;
 use volume_api::stamp::DataVersion;
 use volume_api::volume::LocalVolume;
+use volume_plan::disks::timelines;
 use volume_plan::disks::{self, DataVerdict};
-use volume_plan::timelines;
 
 use crate::machine::{Directory, Writes};
 use crate::world::{PlantedBug, Rule, World};

@@ -2,7 +2,7 @@
 
 use volume_api::lines::BackupLabel;
 use volume_api::stamp::DataStamp;
-use volume_api::timeline::TimelinePoint;
+use volume_api::stamp::timeline::TimelinePoint;
 
 use super::*;
 use crate::stamps::DataPlace;

@@ -13,12 +13,13 @@ use volume_api::volume_operation::{
 };
 
 use super::{advance, after_failure, endings, failed, has_data, reserved};
+use crate::disks::timelines;
 use crate::disks::{self, DataVerdict, common_standby};
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 use crate::objects::{self, volume_name};
 use crate::resolve::{Refusal, backups, may_touch, recovery, resolve};
-use crate::{timelines, versions};
+use crate::versions;
 
 pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
     let status = OperationStatus { cluster: facts.cluster.clone(), ..operation.status.clone() };

@@ -12,11 +12,12 @@ use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationSpec};
 
 pub use self::partners::{groups, with_partners};
+use crate::disks::timelines;
 use crate::disks::{self, DataVerdict, StandbyCopy, common_standby};
 use crate::facts::ClusterFacts;
 use crate::objects::volume_name;
 pub use crate::refusal::Refusal;
-use crate::{hand_written, last_backup, timelines};
+use crate::{hand_written, last_backup};
 
 /// Operations in this namespace may name any released volume, because the namespace of its claim may be gone.
 pub(crate) const SYSTEM_NAMESPACE: &str = "kube-system";

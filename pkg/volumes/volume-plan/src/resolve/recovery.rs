@@ -11,10 +11,10 @@ use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, Opera
 
 use super::target::{self, RestoreTarget};
 use super::{Refusal, backups, common_standby, nodes, settled_verdict};
+use crate::disks::timelines;
 use crate::disks::{self, DataVerdict, StandbyCopy};
 use crate::facts::ClusterFacts;
 use crate::recency::Recency;
-use crate::timelines;
 
 /// The options of one claim.
 struct ClaimOptions<'a> {

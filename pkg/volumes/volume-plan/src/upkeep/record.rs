@@ -7,11 +7,11 @@ use volume_api::inventory::DataRole;
 use volume_api::record::{Beginning, CompleteCopy, CopyState, DataFault, NodeLoss, OldDirectory, VolumeRecord};
 use volume_api::volume::LocalVolume;
 
+use crate::disks::timelines;
 use crate::disks::{self, DataVerdict, StandbyCopy};
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 use crate::operation::endings::{ORIGINAL_KEPT, old_directory, release};
-use crate::timelines;
 
 pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -> LocalVolume {
     let mut observed = volume.clone();

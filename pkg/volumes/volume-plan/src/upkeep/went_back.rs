@@ -2,7 +2,7 @@
 
 use volume_api::job::Task;
 use volume_api::stamp::DataStamp;
-use volume_api::timeline::NewerData;
+use volume_api::stamp::timeline::NewerData;
 use volume_api::volume::LocalVolume;
 
 use crate::disks;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use client::EventType::Warning;
 use volume_api::data_report;
-use volume_plan::{Effect, timelines};
+use volume_plan::Effect;
+use volume_plan::disks::timelines;
 
 use super::VolumeCopyController;
 use super::jobs::StepError;

@@ -11,7 +11,8 @@ use volume_api::job::JobError;
 use volume_api::record::Beginning;
 use volume_api::volume::{LocalVolume, VolumeError};
 use volume_api::{data_report, report};
-use volume_plan::{ClusterFacts, Effect, timelines, upkeep};
+use volume_plan::disks::timelines;
+use volume_plan::{ClusterFacts, Effect, upkeep};
 
 use super::VolumeCopyController;
 use super::jobs::StepError;

@@ -1,12 +1,17 @@
 //! The identity of a directory's data. Nodes keep it on their disks, so a restore of the store does not rewind it.
 
+pub mod timeline;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use self::timeline::{Timeline, TimelinePoint};
 use crate::counter::CopyCounter;
-use crate::record::is_default;
-use crate::timeline::{Timeline, TimelinePoint};
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimName {

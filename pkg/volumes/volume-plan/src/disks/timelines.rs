@@ -1,11 +1,11 @@
-//! Compares the [`volume_api::timeline`] of a volume's directory with the record, the standby copies and the backups.
+//! Compares the [`volume_api::stamp::timeline`] of a volume's directory with the record, the standby copies and the backups.
 
 use jiff::Timestamp;
 use volume_api::catalogue::{BackupEntry, BackupOrigin};
 use volume_api::inventory::{DataRole, HeldData};
 use volume_api::record::{DataFault, VolumeRecord};
 use volume_api::stamp::DataStamp;
-use volume_api::timeline::{NewerData, TimelinePoint};
+use volume_api::stamp::timeline::{NewerData, TimelinePoint};
 use volume_api::volume::LocalVolume;
 
 use crate::disks::{self, DataVerdict, StandbyCopy};

@@ -1,5 +1,7 @@
 //! Compares a volume's record with the nodes' reports. A restore of the store rewinds the record, so the disks decide.
 
+pub mod timelines;
+
 use std::collections::BTreeSet;
 
 use client::ObjectKey;
@@ -11,7 +13,6 @@ use volume_api::volume::LocalVolume;
 
 use crate::facts::ClusterFacts;
 use crate::recency::Recency;
-use crate::timelines;
 
 /// The ID of a directory that is set aside begins with the time.
 pub(crate) const ID_FORMAT: &str = "%Y%m%dT%H%M%SZ";
@@ -260,4 +261,10 @@ pub(crate) fn stranded_copy<'a>(
     let has_writes =
         |own: &DataStamp| own.version.continues(&stamp.version) && !stamp.point.iter().any(|it| own.lacks(it));
     (!known_version(facts, volume)?.continues(&stamp.version) && !directories.any(has_writes)).then_some((stamp, time))
+}
+
+/// `None` while the controller changes the volume's directories.
+pub fn settled_verdict(facts: &ClusterFacts, volume: &LocalVolume) -> Option<DataVerdict> {
+    let is_changing = volume.operation().is_some() || volume.record.operation.is_some() || volume.is_ending();
+    (!is_changing).then(|| verdict(facts, volume))
 }
