@@ -105,9 +105,12 @@ pub async fn find_at_vip(options: &mut ServerOptions, heartbeats: &Shutdown) -> 
     let taken = "another cluster answers at this address. To join it, give its server token as --token; to found a \
                  cluster beside it, give another --vip";
     let refused = || format!("--vip {vip}: the token may be wrong, or {taken}");
+    // The cluster may have given a vote to an interrupted join. Then it has no quorum until this server is back.
+    let data_dir = &options.common.data_dir;
+    let is_awaited = ServerDirectory::of(data_dir).is_joining() && backup::restore::cluster_in(data_dir)?.is_some();
     while search.outcome().await? == SearchOutcome::ClusterExists {
         let Some(token) = options.member.token.read()? else { bail!("--vip {vip}: {taken}") };
-        if ClusterClient::is_open_to_server(&url, &token).await.with_context(refused)? {
+        if is_awaited || ClusterClient::is_open_to_server(&url, &token).await.with_context(refused)? {
             tracing::info!(url, "joining the cluster at the virtual IP");
             options.member.server = Some(url);
             return Ok(());
