@@ -176,6 +176,10 @@ pub fn timelines(records: &[Record]) -> Vec<&[Record]> {
         match record.what {
             Happening::Act(_) => act = position,
             Happening::Forked => found.extend(begin.take().map(|begin| &records[begin..act])),
+            // A blank server that is cut off founds a cluster with leaders of its own.
+            _ if record.what.has(LogText::Founds) && begin.is_some_and(|begin| begin < act) => {
+                found.extend(begin.take().map(|begin| &records[begin..act]));
+            }
             Happening::RoundEnded => begin = begin.or(Some(position)),
             _ => {}
         }
