@@ -19,6 +19,8 @@ use crate::rules::no_panic::ALARMS;
 const FAILED_SEEDS: &str = include_str!("../failed-seeds.tsv");
 /// A campaign without `SEED` plays these to their end, however slow the machine is. Together they reach everything.
 const FIRST_SEEDS: RangeInclusive<u64> = 5..=9;
+/// CI goes on with these. New seeds still find faults that have nothing to do with a change, so they are left to the long suite.
+const FURTHER_SEEDS: RangeInclusive<u64> = 10..=33;
 /// So many seeds must reach everything. Another binary takes another course, so the first seeds may miss something.
 const SEEDS_FOR_COVERAGE: u32 = 40;
 /// So many seeds must find a planted bug.
@@ -60,7 +62,7 @@ struct Campaign {
 }
 
 impl Campaign {
-    /// The chosen seeds; or else the first ones, those that have ever failed, and then new ones.
+    /// The chosen seeds; or else the first ones, those that have ever failed, and then further ones.
     fn new(options: &CampaignOptions) -> Result<Self> {
         let chosen = testkit::chosen_seeds();
         let insists = chosen.is_none();
@@ -70,7 +72,10 @@ impl Campaign {
 
         Ok(Self {
             first: if insists { first } else { Vec::new() }.into_iter(),
-            further: chosen.unwrap_or_else(|| u64::from(rand::random::<u32>()) * GROUP..=u64::MAX),
+            further: chosen.unwrap_or_else(|| match options.seconds {
+                Some(_) => u64::from(rand::random::<u32>()) * GROUP..=u64::MAX,
+                None => FURTHER_SEEDS,
+            }),
             deadline: seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds)),
             insists,
             begun: 0,

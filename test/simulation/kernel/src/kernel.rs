@@ -62,7 +62,7 @@ impl Kernel {
     /// Runs a program that calls [`Control::enter`](crate::Control::enter), with all that it starts, until it ends.
     ///
     /// The caller needs its own namespaces: for PIDs, so that they repeat and no process outlives it, for mounts, with
-    /// a tmpfs on [`ROOT`](crate::ROOT), and for the network. It should have one CPU, which programs also count.
+    /// a tmpfs on [`ROOT`], and for the network. It should have one CPU, which programs also count.
     pub fn run(seed: u64, mut first: Command, trace: Option<File>) -> Result<RunSummary> {
         sys::fix_addresses()?;
         let machines = MachineId::all().map(Machine::new).collect::<io::Result<_>>()?;
