@@ -16,7 +16,7 @@ pub async fn stand_back(data_dir: &Path, node: Option<&CheckedNode>) -> anyhow::
     if let Some(node) = node
         && tokio::time::timeout(STOP_LIMIT, agent::copied_machine::withdraw(&node.kubelet)).await.is_err()
     {
-        tracing::error!("cannot stop the pods of this outdated server; `coracle-killall` does");
+        tracing::error!("cannot stop the pods of this outdated server; run `coracle-killall` to stop them");
     }
     Err(verdict.into())
 }
