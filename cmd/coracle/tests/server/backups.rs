@@ -207,7 +207,7 @@ async fn uploads_outlast_an_outage_a_restart_and_damage() {
 }
 
 #[tokio::test]
-async fn a_server_that_joins_a_restored_cluster_learns_its_lineage() {
+async fn a_server_that_joins_a_restored_cluster_learns_its_timeline() {
     let bucket = bucket::Server::start(Ipv4Addr::LOCALHOST.into()).unwrap();
     let first = Machine::for_bucket(&bucket, "");
     let data = first.path().join("data");

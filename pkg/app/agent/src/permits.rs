@@ -31,11 +31,11 @@ fn count_voters(client: Client) -> BoxFuture<'static, kube::Result<Option<usize>
 
 pub fn ask_cluster(client: Client) -> BoxFuture<'static, kube::Result<Option<ClusterIdentity>>> {
     Box::pin(async move {
-        let Some(ClusterInfoResponse { lineage, .. }) = raw::get_object(&client, CONFIG_PATH).await? else {
+        let Some(ClusterInfoResponse { timeline, .. }) = raw::get_object(&client, CONFIG_PATH).await? else {
             return Ok(None);
         };
-        let is_restored = !lineage.earlier.is_empty();
-        Ok(lineage.cluster.map(|id| ClusterIdentity { id: format!("{id:016x}"), is_restored }))
+        let is_restored = !timeline.earlier.is_empty();
+        Ok(timeline.cluster.map(|id| ClusterIdentity { id: format!("{id:016x}"), is_restored }))
     })
 }
 

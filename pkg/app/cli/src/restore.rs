@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use backup::lineage::ReplacedCluster;
+use backup::timeline::ReplacedCluster;
 use backup::{Archive, restore};
 use component_base::clock::{Clock as _, SystemClock};
 use jiff::Timestamp;

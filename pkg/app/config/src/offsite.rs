@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::builder::Resettable::Reset;
 use clap::{Args, Command, FromArgMatches as _};
 use jiff::Timestamp;
-use offsite::lines::LineId;
+use offsite::timelines::TimelineId;
 use offsite::{AgeRecipient, Bucket, BucketLookup, OffsiteTarget, RecoveryKey};
 
 use crate::parsers::parse_duration;
@@ -231,7 +231,7 @@ pub struct SourceOptions {
     pub to: Option<RestorePoint>,
     /// With --to: take this line from `coracle snapshot lines`, if the bucket has several
     #[arg(long, value_name = "ID", conflicts_with = "file")]
-    pub line: Option<LineId>,
+    pub line: Option<TimelineId>,
     /// The recovery file of `coracle backup setup`, or a file with only the secret key
     #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,

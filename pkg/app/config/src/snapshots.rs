@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use apimachinery::cron::{CronError, CronSchedule};
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
-use offsite::lines::LineId;
+use offsite::timelines::TimelineId;
 
 use crate::offsite::{BucketOptions, SourceOptions};
 use crate::scope::{CLUSTER_LOOPS, MACHINE};
@@ -162,7 +162,7 @@ pub enum SnapshotCommand {
     Choose {
         /// ID from `coracle snapshot lines`
         #[arg(value_name = "ID")]
-        line: LineId,
+        line: TimelineId,
         #[command(flatten)]
         bucket: BucketOptions,
     },

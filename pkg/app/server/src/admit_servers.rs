@@ -153,7 +153,7 @@ impl ClusterAdminApi for JoinApi {
         };
         let response = ClusterInfoResponse {
             cluster,
-            lineage: self.members.lineage(),
+            timeline: self.members.timeline(),
             voters: Some(self.storage().voter_ids().len()),
             has_applications: Some(membership::unused::has_applications(&self.storage().state())),
         };

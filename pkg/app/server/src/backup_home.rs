@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
-use backup::lineage::Lineage;
+use backup::timeline::StoreTimeline;
 use client::{Api, Client};
 use component_base::durable;
 use k8s_openapi::api::core::v1::Secret;
@@ -18,7 +18,7 @@ use serde_json::json;
 use storage::Storage;
 use volume_api::job::JobError;
 use volume_api::keys;
-use volume_api::lines::ClusterLine;
+use volume_api::timelines::TimelineLabel;
 use volume_relay::{BackupPlace, RelayHost};
 
 use crate::context::ServerContext;
@@ -44,10 +44,10 @@ pub struct BackupHome {
 
 #[async_trait]
 impl RelayHost for BackupHome {
-    fn line(&self) -> ClusterLine {
-        let Lineage { cluster, earlier, start } = Lineage::of(&self.storage);
+    fn timeline(&self) -> TimelineLabel {
+        let StoreTimeline { cluster, earlier, start } = StoreTimeline::of(&self.storage);
         let began = start.and_then(|start| Timestamp::from_second(start.time.cast_signed()).ok());
-        ClusterLine { began, ..ClusterLine::new(Some(cluster), &earlier) }
+        TimelineLabel { began, ..TimelineLabel::new(Some(cluster), &earlier) }
     }
 
     async fn check_place(&self, place: &BackupPlace, writes: bool) -> Result<(), JobError> {

@@ -59,7 +59,7 @@ pub fn start(
         shutdown.spawn_until_triggered(async move { uploader.run().await });
     }
     let storage = keeper.storage().clone();
-    shutdown.spawn_until_triggered(async move { backup::lineage::share(&storage).await });
+    shutdown.spawn_until_triggered(async move { backup::timeline::share(&storage).await });
     let mut problems = keeper.health().problems();
     let storage = keeper.storage().clone();
     problems.mark_changed();

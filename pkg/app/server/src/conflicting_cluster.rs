@@ -60,7 +60,7 @@ fn has_more_use(other: &ConflictingCluster) -> bool {
 async fn admitting_cluster(url: &str, token: &str) -> Result<Option<u64>, join::Error> {
     let cluster = ClusterClient::find(url, token, None).await?;
     cluster.check_server_token().await?;
-    Ok(cluster.cluster_info::<ClusterInfoResponse>().await?.lineage.cluster)
+    Ok(cluster.cluster_info::<ClusterInfoResponse>().await?.timeline.cluster)
 }
 
 pub fn api_url(host: IpAddr, port: u16) -> String {

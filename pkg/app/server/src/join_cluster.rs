@@ -21,7 +21,7 @@ pub async fn begin(options: &ServerOptions, name: &str, had_joined: bool) -> any
         let info = async { ClusterClient::find(url, &token, None).await?.cluster_info().await };
         let known = ClusterClient::known(url, None, pki::Pki::server_authorities_in(&data_dir.join("server/tls"))?)?;
         let missed_rotation = known.has_replaced_authorities();
-        reset::check_lineage(data_dir, options.reset.resync, (url, &token), info, missed_rotation).await?;
+        reset::check_timeline(data_dir, options.reset.resync, (url, &token), info, missed_rotation).await?;
     }
     let Some(url) = options.member.server.as_deref().filter(|_| !directory.has_joined()) else {
         if directory.is_joining() {

@@ -54,7 +54,7 @@ pub fn settings(
     let makes_backups = options.volumes.volume_backups;
     let home =
         BackupHome { server: context.node_name.clone(), storage: storage.clone(), admin: admin.clone(), makes_backups };
-    let cluster = home.line().id;
+    let cluster = home.timeline().id;
     let directory = snapshot_directory(&options.common.data_dir, snapshots.snapshot_dir.as_deref());
     let place = BackupPlace::new(bucket.map(Into::into), directory);
     let schedule = BackupSchedule { next_time, retention, destination: destination(options, &place) };

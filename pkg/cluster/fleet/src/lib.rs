@@ -15,7 +15,6 @@ mod facts;
 mod file;
 mod fleet;
 mod health;
-mod lineage;
 mod lock;
 mod nodes;
 mod places;
@@ -23,6 +22,7 @@ mod plan;
 mod release;
 mod reset;
 mod ssh;
+mod timelines;
 
 pub use error::Error;
 pub use facts::StoreIds;

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use crate::facts::{MachineFacts, StoreIds};
 use crate::file::Machine;
-use crate::lineage;
 use crate::release::{self, Release};
+use crate::timelines;
 
 /// A machine keeps these for its whole life.
 const FIXED: [&str; 2] = ["data-dir", "node-name"];
@@ -177,7 +177,7 @@ pub(crate) fn steps<'a>(
             .for_each(|step| step.action = MachineAction::Found);
     }
     let found: Vec<_> = steps.iter().map(|step| (step.machine, &step.facts)).collect();
-    match lineage::current_cluster(&found) {
+    match timelines::current_cluster(&found) {
         Ok(current) => {
             let is_outdated =
                 |step: &&mut PlanStep<'_>| step.store_ids().is_some_and(|ids| Some(ids.cluster) != current);

@@ -104,7 +104,7 @@ impl NodeAdmission {
             return Err(Error::Token(TokenProblem::Unchanged));
         }
         let response = cluster.cluster_info::<ClusterInfoResponse>().await?;
-        match history.fits(&token) || history.is_related_to(&response.lineage) {
+        match history.fits(&token) || history.is_related_to(&response.timeline) {
             true => Ok(cluster),
             false => Err(Error::Token(TokenProblem::NotThisMachine)),
         }

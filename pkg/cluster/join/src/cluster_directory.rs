@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::node_certificate::NodeCertificate;
-use crate::protocol::{ClusterInfo, ClusterInfoResponse, ClusterLineage};
+use crate::protocol::{ClusterInfo, ClusterInfoResponse, ClusterTimeline};
 
 const HISTORY: &str = "history.json";
 const HELD_TOKENS_MAX: usize = 32;
@@ -149,7 +149,7 @@ fn hash_of(token: &JoinToken) -> String {
 impl ClusterHistory {
     fn add(&mut self, response: &ClusterInfoResponse) {
         self.add_authorities(&response.cluster.server_ca);
-        self.clusters.extend(response.lineage.cluster.iter().chain(&response.lineage.earlier));
+        self.clusters.extend(response.timeline.cluster.iter().chain(&response.timeline.earlier));
     }
 
     fn add_authorities(&mut self, pem: &str) {
@@ -166,8 +166,8 @@ impl ClusterHistory {
         self.held_tokens.contains(&hash_of(token))
     }
 
-    pub fn is_related_to(&self, lineage: &ClusterLineage) -> bool {
-        lineage.cluster.iter().chain(&lineage.earlier).any(|id| self.clusters.contains(id))
+    pub fn is_related_to(&self, timeline: &ClusterTimeline) -> bool {
+        timeline.cluster.iter().chain(&timeline.earlier).any(|id| self.clusters.contains(id))
     }
 }
 
@@ -225,8 +225,8 @@ mod tests {
         let history = directory.history();
         let token = |pem: &String| JoinToken::parse(&format!("K10{}::server:x", pki::fingerprint(pem.as_bytes())));
         assert_eq!(pems.each_ref().map(|pem| history.fits(&token(pem).expect("a token"))), [true, true, true, false]);
-        let lineage =
-            |earlier: &[u64]| ClusterLineage { cluster: Some(8), earlier: earlier.to_vec(), members: Vec::new() };
-        assert!(history.is_related_to(&lineage(&[7])) && !history.is_related_to(&lineage(&[6])));
+        let timeline =
+            |earlier: &[u64]| ClusterTimeline { cluster: Some(8), earlier: earlier.to_vec(), members: Vec::new() };
+        assert!(history.is_related_to(&timeline(&[7])) && !history.is_related_to(&timeline(&[6])));
     }
 }

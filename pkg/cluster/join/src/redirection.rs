@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::admission::parse;
 use crate::cluster_directory::ClusterDirectory;
 use crate::error::Error;
-use crate::protocol::ClusterLineage;
+use crate::protocol::ClusterTimeline;
 
 #[derive(Serialize, Deserialize)]
 pub struct JoinRedirection {
@@ -78,13 +78,13 @@ impl JoinRedirection {
     }
 }
 
-/// Whether the agent `node` has keys that are of no use in the cluster with this token and lineage.
-pub fn needs_new_identity(data_dir: &Path, node: &str, token: &str, lineage: &ClusterLineage) -> Result<bool, Error> {
+/// Whether the agent `node` has keys that are of no use in the cluster with this token and timeline.
+pub fn needs_new_identity(data_dir: &Path, node: &str, token: &str, timeline: &ClusterTimeline) -> Result<bool, Error> {
     let directory = ClusterDirectory::of(data_dir);
     let history = directory.history();
     let token = parse(token)?;
 
-    let is_own = history.is_related_to(lineage) || token.ca_hash.is_some() && history.fits(&token);
+    let is_own = history.is_related_to(timeline) || token.ca_hash.is_some() && history.fits(&token);
     Ok(directory.load().is_some() && (!is_own || directory.client_certificate(node).load().is_err()))
 }
 

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 
-use join::protocol::ClusterLineage;
+use join::protocol::ClusterTimeline;
 use pki::JoinToken;
 use raft::offline::StoreOwner;
 
@@ -16,7 +16,7 @@ pub struct Departure<'a> {
     pub own: &'a StoreOwner,
     /// True in any doubt.
     pub has_applications: bool,
-    pub destination: &'a ClusterLineage,
+    pub destination: &'a ClusterTimeline,
     /// `None` for a server of an earlier version, which does not tell. Its cluster counts as empty unless it has several servers.
     pub destination_has_applications: Option<bool>,
     /// The user has named a cluster that [`is_distinct`].
@@ -46,7 +46,7 @@ impl Departure<'_> {
 }
 
 /// Whether the two clusters are timelines of one.
-pub(crate) fn are_related(own: &StoreOwner, other: &ClusterLineage) -> bool {
+pub(crate) fn are_related(own: &StoreOwner, other: &ClusterTimeline) -> bool {
     let mut ours = own.cluster.iter().chain(&own.earlier);
     ours.any(|id| other.cluster == Some(*id) || other.earlier.contains(id))
 }
@@ -72,10 +72,10 @@ mod tests {
     #[test]
     fn applications_leave_only_for_applications_or_by_choice() {
         let own = StoreOwner { member: 1, cluster: Some(7), earlier: vec![6] };
-        let cluster = |id, earlier: &[u64]| ClusterLineage {
+        let cluster = |id, earlier: &[u64]| ClusterTimeline {
             cluster: Some(id),
             earlier: earlier.to_vec(),
-            ..ClusterLineage::default()
+            ..ClusterTimeline::default()
         };
         let [same, older, newer, other] = [cluster(7, &[6]), cluster(6, &[]), cluster(8, &[7, 6]), cluster(9, &[])];
         let accident = Departure {
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(accident.check(), Err(DepartureError::NoApplications));
         let to_earlier_version = Departure { destination_has_applications: None, ..accident };
         assert_eq!(to_earlier_version.check(), Err(DepartureError::NoApplications));
-        let grown = ClusterLineage { members: vec![2, 3], ..other.clone() };
+        let grown = ClusterTimeline { members: vec![2, 3], ..other.clone() };
         assert_eq!(Departure { destination: &grown, ..to_earlier_version }.check(), Ok(()));
         let back =
             Departure { destination: &older, destination_has_applications: Some(true), is_chosen: true, ..accident };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use component_base::clock::{Clock as _, SystemClock};
 use join::protocol::{
-    CLOCK_SKEW_MAX, ClusterLineage, KeysRequest, MemberRequest, SharedKeys, SharedSettings, settings, version_skew,
+    CLOCK_SKEW_MAX, ClusterTimeline, KeysRequest, MemberRequest, SharedKeys, SharedSettings, settings, version_skew,
 };
 use pki::Pki;
 use storage::{Member, Storage, StorageError};
@@ -126,8 +126,8 @@ impl Members {
     }
 
     /// Identifies this cluster to servers that may belong to another one.
-    pub fn lineage(&self) -> ClusterLineage {
-        ClusterLineage {
+    pub fn timeline(&self) -> ClusterTimeline {
+        ClusterTimeline {
             cluster: self.storage.cluster_id(),
             earlier: self.storage.earlier_clusters(),
             members: self.storage.leader().map(|_| self.storage.member_ids()).unwrap_or_default(),

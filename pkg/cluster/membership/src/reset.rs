@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use backup::restore::{self, RESET_FLAG, ReplacedDataDir, SETTINGS};
 use component_base::clock::{Clock as _, SystemClock};
-use join::protocol::{ClusterInfoResponse, ClusterLineage, SharedSettings, settings};
+use join::protocol::{ClusterInfoResponse, ClusterTimeline, SharedSettings, settings};
 use raft::offline::{self, StoreOwner};
 
 use crate::departure::{self, Departure};
@@ -17,7 +17,7 @@ use crate::start_error::StartError;
 use crate::unused::{self, StoreContents};
 
 /// How long the cluster may take to identify itself. A start does not depend on it.
-const LINEAGE_TIMEOUT: Duration = Duration::from_secs(2);
+const TIMELINE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same with `--resync`, which does nothing without the answer. A server that was just restored may be busy.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -84,7 +84,7 @@ pub fn describe_aside(aside: Option<&ReplacedDataDir>) -> String {
 /// Compares this server's data, if it has any, with the cluster at `url`. Data that does not belong there is an error, or is
 /// moved aside with `resync` or if it is unused, so that the server joins again. If nobody or a stranger answers, the start
 /// continues: the server's own cluster may need it for a quorum.
-pub async fn check_lineage(
+pub async fn check_timeline(
     data_dir: &Path,
     resync: bool,
     (url, token): (&str, &str),
@@ -95,11 +95,11 @@ pub async fn check_lineage(
         return Ok(());
     }
     let Some(own) = offline::owner(&data_dir.join("server/db"))? else { return Ok(()) };
-    let limit = if resync { RESYNC_TIMEOUT } else { LINEAGE_TIMEOUT };
+    let limit = if resync { RESYNC_TIMEOUT } else { TIMELINE_TIMEOUT };
     let (answer, missed_rotation) =
         tokio::join!(tokio::time::timeout(limit, info), tokio::time::timeout(limit, missed_rotation));
     let missed_rotation = missed_rotation.unwrap_or(false);
-    let ClusterInfoResponse { lineage: cluster, has_applications, .. } = match answer
+    let ClusterInfoResponse { timeline: cluster, has_applications, .. } = match answer
         .map_or_else(|_| Err("no answer in time".to_owned()), |answer| answer.map_err(|error| error.to_string()))
     {
         Ok(info) => info,
@@ -171,7 +171,7 @@ fn plan_start(departure: Departure<'_>, request: StartRequest) -> StartPlan {
 }
 
 /// Why a server with this data is no member of the cluster.
-fn why_not_a_member(own: &StoreOwner, cluster: &ClusterLineage) -> Option<&'static str> {
+fn why_not_a_member(own: &StoreOwner, cluster: &ClusterTimeline) -> Option<&'static str> {
     let ours = own.cluster?;
     let theirs = cluster.cluster?;
     if cluster.earlier.contains(&ours) {
@@ -191,18 +191,18 @@ mod tests {
     #[test]
     fn a_server_that_is_no_member_is_told_why() {
         let own = StoreOwner { member: 1, cluster: Some(7), earlier: Vec::new() };
-        let lineage = |cluster, earlier: &[u64], members: &[u64]| ClusterLineage {
+        let timeline = |cluster, earlier: &[u64], members: &[u64]| ClusterTimeline {
             cluster,
             earlier: earlier.to_vec(),
             members: members.to_vec(),
         };
         let cases = [
-            (lineage(Some(7), &[6], &[1, 2]), None),
-            (lineage(Some(7), &[], &[]), None),
-            (lineage(None, &[], &[]), None),
-            (lineage(Some(9), &[8, 7], &[2]), Some("reset or restored")),
-            (lineage(Some(9), &[8], &[2]), Some("another cluster")),
-            (lineage(Some(7), &[], &[2, 3]), Some("removed")),
+            (timeline(Some(7), &[6], &[1, 2]), None),
+            (timeline(Some(7), &[], &[]), None),
+            (timeline(None, &[], &[]), None),
+            (timeline(Some(9), &[8, 7], &[2]), Some("reset or restored")),
+            (timeline(Some(9), &[8], &[2]), Some("another cluster")),
+            (timeline(Some(7), &[], &[2, 3]), Some("removed")),
         ];
         for (cluster, expected) in cases {
             let reason = why_not_a_member(&own, &cluster);
@@ -210,7 +210,7 @@ mod tests {
             assert!(reason.unwrap_or_default().contains(expected.unwrap_or_default()), "{cluster:?}: {reason:?}");
         }
         let joining = StoreOwner { cluster: None, ..own };
-        assert_eq!(why_not_a_member(&joining, &lineage(Some(9), &[], &[2])), None);
+        assert_eq!(why_not_a_member(&joining, &timeline(Some(9), &[], &[2])), None);
     }
 
     #[test]
@@ -218,7 +218,7 @@ mod tests {
         let own = StoreOwner { member: 1, cluster: Some(7), earlier: vec![6] };
         let plan = |id, earlier: &[u64], has_applications, request| {
             let destination =
-                &ClusterLineage { cluster: Some(id), earlier: earlier.to_vec(), ..ClusterLineage::default() };
+                &ClusterTimeline { cluster: Some(id), earlier: earlier.to_vec(), ..ClusterTimeline::default() };
             let destination_has_applications = Some(has_applications);
             let departure = Departure {
                 own: &own,

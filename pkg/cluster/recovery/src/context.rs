@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use backup::Archive;
 use client::Client;
 use import::ClusterApi;
-use offsite::lines::LineId;
+use offsite::timelines::TimelineId;
 use offsite::{Bucket, RecoveryKey};
 use volume_api::volume_operation::VolumeOperation;
 use volume_relay::BackupPlace;
@@ -21,7 +21,7 @@ pub struct RecoveryContext {
     pub bucket: Option<Bucket>,
     pub key: Option<RecoveryKey>,
     /// One of several clusters in the bucket.
-    pub line: Option<LineId>,
+    pub timeline: Option<TimelineId>,
     pub secret_key_file: Option<PathBuf>,
     /// A person has declared that the lost machines are off.
     pub machine_is_off: bool,

@@ -65,7 +65,7 @@ pub async fn awaited(data_dir: &Path) -> Result<Option<SuccessorNotice>, Error> 
 
 async fn cluster_at(notice: &SuccessorNotice) -> Result<Option<u64>, join::Error> {
     let info: ClusterInfoResponse = ClusterClient::find(&notice.url, &notice.token, None).await?.cluster_info().await?;
-    Ok(info.lineage.cluster)
+    Ok(info.timeline.cluster)
 }
 
 /// Call it when this server has joined the successor, or has been restored itself.

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::lineage::ReplacedCluster;
+use crate::timeline::ReplacedCluster;
 use crate::{Archive, Error, rehearsal, restore};
 
 /// Fails unless `directory` is missing or empty, so that a drill never replaces a server's data.

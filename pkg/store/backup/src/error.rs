@@ -48,7 +48,7 @@ pub enum Error {
     NotEmpty(PathBuf),
     /// The running store refused a write.
     #[error("cannot record the cluster's lineage: {0}")]
-    Lineage(#[from] storage::StorageError),
+    StoreTimeline(#[from] storage::StorageError),
     /// A task panicked.
     #[error("{0}")]
     Task(#[from] tokio::task::JoinError),

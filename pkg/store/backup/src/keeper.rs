@@ -20,8 +20,8 @@ use crate::archive::{Files, SnapshotContents, SnapshotHeader};
 use crate::directory::{self, ListedSnapshot};
 use crate::error::Error;
 use crate::health::BackupHealth;
-use crate::lineage::Lineage;
 use crate::saving::SaveHandle;
+use crate::timeline::StoreTimeline;
 use crate::{outbox, restore};
 
 /// Why this server's state is not worth saving.
@@ -258,7 +258,7 @@ impl SnapshotSource {
         // The time comes last, so that the state has no later change.
         let state = self.storage.state();
         let files = self.files()?;
-        let Lineage { earlier, start, .. } = Lineage::of(&self.storage);
+        let StoreTimeline { earlier, start, .. } = StoreTimeline::of(&self.storage);
         let header = SnapshotHeader {
             version: component_base::version::KUBERNETES.to_owned(),
             node: self.node.clone(),

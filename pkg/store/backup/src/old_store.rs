@@ -7,7 +7,7 @@ use raft::offline::{self, StoreOwner};
 
 use crate::archive::{Archive, SnapshotHeader};
 use crate::restore::TOKEN;
-use crate::{Error, Lineage, directory};
+use crate::{Error, StoreTimeline, directory};
 
 /// The store in `directory`, which is a former server's directory or a store alone.
 fn store_in(directory: &Path) -> Option<PathBuf> {
@@ -41,7 +41,8 @@ pub fn open(directory: &Path) -> Result<Archive, Error> {
     let token = server.join(TOKEN);
     files.push((TOKEN.to_owned(), fs::read_to_string(&token).map_err(Error::io(&token))?));
 
-    let Lineage { earlier, start, .. } = Lineage::in_state(cluster, found.owner.earlier.clone(), &found.state);
+    let StoreTimeline { earlier, start, .. } =
+        StoreTimeline::in_state(cluster, found.owner.earlier.clone(), &found.state);
     let header = SnapshotHeader {
         created: directory::time_of(&directory.to_string_lossy()).unwrap_or(0),
         revision: found.state.revision().get(),

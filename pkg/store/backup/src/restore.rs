@@ -18,10 +18,10 @@ pub use raft::offline::PeerMember;
 
 use crate::archive::{self, Archive, ArchiveError};
 use crate::error::Error;
-use crate::lineage::{self, Lineage, LineageStart, ReplacedCluster};
 pub use crate::place::ReplacedDataDir;
 use crate::place::{kept, move_aside, take_place};
 use crate::presence::Presence;
+use crate::timeline::{self, ReplacedCluster, StoreTimeline, TimelineStart};
 use crate::{mounted, rehearsal, revision};
 
 /// The file with the server token, in a snapshot and in a server's directory.
@@ -65,7 +65,7 @@ pub fn open(path: &Path) -> Result<Archive, Error> {
 
 /// Replaces the data directory's cluster by the one in the snapshot `archive`, read from `path`. No server may run on the
 /// directory. `now` is in Unix seconds; `done` gets a description of each finished step. `replaces` is for
-/// [`LineageStart::replaces`].
+/// [`TimelineStart::replaces`].
 pub fn restore(
     (path, mut archive): (&Path, Archive),
     replaces: Option<Vec<ReplacedCluster>>,
@@ -127,7 +127,7 @@ fn build(
     let settings = serde_json::to_vec(&header.settings).map_err(|error| Error::io(new)(error.into()))?;
     durable::write_private(&new.join(SETTINGS), &settings)?;
     done("wrote the keys, the token and the settings of the cluster".to_owned());
-    let before = header.cluster.map(|cluster| Lineage::in_state(cluster, header.earlier, &state).ids());
+    let before = header.cluster.map(|cluster| StoreTimeline::in_state(cluster, header.earlier, &state).ids());
     let restored = begin_anew(&new.join("db"), &state, before.unwrap_or_default(), replaces, now)?;
     done(format!("wrote {} objects at revision {}", restored.objects, restored.revision));
     Ok(restored)
@@ -141,13 +141,13 @@ fn begin_anew(
     replaces: Option<Vec<ReplacedCluster>>,
     now: u64,
 ) -> Result<RestoreOutcome, Error> {
-    let start = LineageStart { revision: state.revision().get(), time: now, replaces };
+    let start = TimelineStart { revision: state.revision().get(), time: now, replaces };
     let state = state.moved_on(revision::after(start.revision, now), &stale(state));
     let revision = state.revision().get();
-    let objects = lineage::count_objects(&state);
-    let lineage = Lineage { cluster: offline::new_cluster_id(), earlier, start: Some(start) };
-    let state = lineage.added_to(state);
-    let owner = offline::create_as(db, &state, lineage.cluster, lineage.earlier)?;
+    let objects = timeline::count_objects(&state);
+    let timeline = StoreTimeline { cluster: offline::new_cluster_id(), earlier, start: Some(start) };
+    let state = timeline.added_to(state);
+    let owner = offline::create_as(db, &state, timeline.cluster, timeline.earlier)?;
     Ok(RestoreOutcome {
         revision,
         objects,
@@ -226,7 +226,8 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     done(format!("read {} objects at revision {}", found.state.len(), found.state.revision()));
     let new = server.join("db.new");
     remove_directory(&new)?;
-    let before = Lineage::in_state(found.owner.cluster.unwrap_or(0), found.owner.earlier.clone(), &found.state).ids();
+    let before =
+        StoreTimeline::in_state(found.owner.cluster.unwrap_or(0), found.owner.earlier.clone(), &found.state).ids();
     let built = begin_anew(&new, &found.state, before, None, now).and_then(|restored| {
         let aside = take_place(&new, &db, now, false)?;
         let others = found.others.into_iter().map(|other| other.name).collect();

@@ -70,7 +70,7 @@ pub async fn keep_saved<N>(
 
 async fn lacks(keeper: &SnapshotKeeper, key: &str) -> bool {
     let Some(object) = keeper.storage().get(key) else { return false };
-    let clusters = crate::lineage::Lineage::of(keeper.storage()).ids();
+    let clusters = crate::timeline::StoreTimeline::of(keeper.storage()).ids();
     let has_it = |ListedSnapshot { header, problem, .. }: &ListedSnapshot| {
         let is_own = header.cluster.is_some_and(|cluster| clusters.contains(&cluster));
         problem.is_none() && is_own && header.revision >= object.create_revision().get()

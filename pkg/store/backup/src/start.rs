@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The restore or reset with which a cluster began.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LineageStart {
+pub struct TimelineStart {
     /// The last revision of the previous cluster that this one contains.
     pub revision: u64,
     /// Unix time in seconds.

@@ -114,7 +114,7 @@ impl<R: Fn(&str, &str)> LogArchiver<R> {
         let (queue, queued) = mpsc::unbounded_channel();
         self.offsite.signals.log_continues_from(Some(needed_base));
         let sending = async {
-            // Without any snapshot, segments are of no use, and a restore would take them for a damaged line.
+            // Without any snapshot, segments are of no use, and a restore would take them for a damaged timeline.
             if run.is_none() {
                 self.offsite.signals.base_uploaded(needed_base).await;
             }

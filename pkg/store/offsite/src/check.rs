@@ -1,6 +1,6 @@
 //! Finds out on a server, without the recovery key, whether a restore would bring this cluster back.
 //!
-//! It follows the restore's own path: the line, its newest snapshot, and the segments after that. Listings decide most of
+//! It follows the restore's own path: the timeline, its newest snapshot, and the segments after that. Listings decide most of
 //! it (see [`crate::verification`]). A thorough check also downloads the newest objects, because a bucket may list an
 //! object that it cannot deliver.
 
@@ -11,9 +11,9 @@ use backup::SnapshotKeeper;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 
-use crate::lines::LineId;
 use crate::segments::{self, LogSegment, StoredSegment};
 use crate::snapshots::{PARALLEL, RemoteSnapshot};
+use crate::timelines::TimelineId;
 use crate::{Bucket, BucketSurvey, Error, OffsiteTarget};
 
 /// A client waits no longer for a check.
@@ -28,13 +28,13 @@ const BASE_AGE_MIN: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Default)]
 pub(crate) struct BucketFinding {
-    /// Another line competes with this cluster's.
+    /// Another timeline competes with this cluster's.
     pub rivalry: Option<String>,
     /// An object that a restore would use is damaged or missing.
     pub damage: Option<String>,
     /// The bucket has no snapshot of this cluster.
     pub is_empty: bool,
-    /// A line counts as this cluster's successor only because the bucket lacks a newer backup of this one.
+    /// A timeline counts as this cluster's successor only because the bucket lacks a newer backup of this one.
     pub seems_ended: bool,
     /// The log has no base that is intact, recent and followed by intact segments.
     pub needs_base: bool,
@@ -101,7 +101,7 @@ impl OffsiteTarget {
         let Some(newest) = own.first() else {
             return Ok(BucketFinding { is_empty: true, needs_base: true, ..BucketFinding::default() });
         };
-        let mut finding = judge_lines(survey, cluster, revision);
+        let mut finding = judge_timelines(survey, cluster, revision);
         let verify = async |remote: &RemoteSnapshot| {
             let rereads = is_thorough && remote.listed.size <= REREAD_BYTES;
             Error::of_object(self.bucket.verify_snapshot(remote, rereads).await)
@@ -172,11 +172,12 @@ pub(crate) fn is_in_future(time: i64) -> bool {
 }
 
 /// `revision` is the cluster's present one.
-fn judge_lines(survey: &BucketSurvey, cluster: u64, revision: u64) -> BucketFinding {
-    let current = survey.lines.current();
-    let own = survey.lines.get(cluster);
-    let others: Vec<String> = current.iter().filter(|line| line.id.0 != cluster).map(|line| line.to_string()).collect();
-    let id = LineId(cluster);
+fn judge_timelines(survey: &BucketSurvey, cluster: u64, revision: u64) -> BucketFinding {
+    let current = survey.timelines.current();
+    let own = survey.timelines.get(cluster);
+    let others: Vec<String> =
+        current.iter().filter(|timeline| timeline.id.0 != cluster).map(|timeline| timeline.to_string()).collect();
+    let id = TimelineId(cluster);
     let is_dropped = own.is_some_and(|own| own.is_dropped);
     let remedy = format!("If this cluster is the one to keep, stop the other and run `coracle recover --version {id}`");
     let rivalry = match others.join(" and ") {
@@ -187,7 +188,7 @@ fn judge_lines(survey: &BucketSurvey, cluster: u64, revision: u64) -> BucketFind
         others => Some(format!("besides this cluster, {id}, the bucket has the second cluster {others}. {remedy}")),
     };
     let has_more = own.is_some_and(|own| own.revision < revision);
-    let seems_ended = !is_dropped && has_more && current.iter().all(|line| line.id != id);
+    let seems_ended = !is_dropped && has_more && current.iter().all(|timeline| timeline.id != id);
     BucketFinding { rivalry, seems_ended, ..BucketFinding::default() }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 use backup::ArchiveError;
 use jiff::Timestamp;
 
-use crate::line_id::LineId;
+use crate::timeline_id::TimelineId;
 use crate::transport::TemporaryFault;
 
 #[derive(Debug, thiserror::Error)]
@@ -35,16 +35,16 @@ pub enum Error {
     Empty(String),
     #[error("{0} has no snapshot from before that time")]
     NoSnapshot(String),
-    #[error("no snapshot of the cluster {line} can be used: {why}{}", name_others(others))]
-    NoIntactSnapshot { line: LineId, why: String, others: Vec<String> },
+    #[error("no snapshot of the cluster {timeline} can be used: {why}{}", name_others(others))]
+    NoIntactSnapshot { timeline: TimelineId, why: String, others: Vec<String> },
     #[error(
         "{location} has the backups of several clusters, as after a restore while the original went on:\n  {}\n\
          Choose one with `coracle recover --version ID`; other commands take --line ID",
-        lines.join("\n  ")
+        timelines.join("\n  ")
     )]
-    SeveralLines { location: String, lines: Vec<String> },
-    #[error("{location} has no cluster {line}{}", name_others(others))]
-    NoLine { location: String, line: LineId, others: Vec<String> },
+    SeveralTimelines { location: String, timelines: Vec<String> },
+    #[error("{location} has no cluster {timeline}{}", name_others(others))]
+    NoTimeline { location: String, timeline: TimelineId, others: Vec<String> },
     #[error("{why}; the last time that can be restored is {last:.0}: give --to {last:.0}")]
     Incomplete { why: String, last: Timestamp },
     #[error("{0} is taken by another snapshot, and so are the next names")]

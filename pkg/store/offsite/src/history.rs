@@ -8,8 +8,8 @@ use backup::replay::LogReplay;
 use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, stream};
 
-use crate::lines::LineId;
 use crate::snapshots::PARALLEL;
+use crate::timelines::TimelineId;
 use crate::{Bucket, BucketSurvey, Error, RecoveryKey};
 
 /// The most downloads. They go to the newest states; of the time before, only the snapshots are read.
@@ -27,7 +27,7 @@ pub struct HistoryReader<'a> {
     pub key: &'a RecoveryKey,
     pub survey: &'a BucketSurvey,
     /// Its ancestors are read too.
-    pub line: LineId,
+    pub timeline: TimelineId,
     pub budget: HistoryBudget,
 }
 
@@ -57,10 +57,15 @@ impl HistoryReader<'_> {
 
     /// The newest first.
     fn spans(&self) -> Vec<HistorySpan> {
-        let earlier = self.survey.lines.get(self.line.0).into_iter().flat_map(|line| line.earlier.iter().copied());
+        let earlier = self
+            .survey
+            .timelines
+            .get(self.timeline.0)
+            .into_iter()
+            .flat_map(|timeline| timeline.earlier.iter().copied());
         let mut spans = Vec::new();
         let mut needed = 0;
-        for cluster in [self.line.0].into_iter().chain(earlier) {
+        for cluster in [self.timeline.0].into_iter().chain(earlier) {
             let mut end = u64::MAX;
             for remote in self.survey.snapshots_of(cluster).into_iter().take(self.budget.snapshots - spans.len()) {
                 let start = remote.header().revision;

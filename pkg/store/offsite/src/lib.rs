@@ -3,10 +3,10 @@
 //! | Below the bucket's folder | Contents |
 //! |---|---|
 //! | `NAME.age` | A snapshot, encrypted with age |
-//! | `NAME.json` | Its description in plain text: header, lineage and checksum. It is written after the snapshot was read back |
+//! | `NAME.json` | Its description in plain text: header, timeline and checksum. It is written after the snapshot was read back |
 //! | `log/CLUSTER/FROM-TO-TIME.age` | A segment with the changes after one revision up to another, encrypted |
 //! | `checksums/CLUSTER/FROM-TO-TIME.CHECKSUM` | An empty object, written after the segment was read back |
-//! | `lines.json` | The administrator's choice between [`lines`] |
+//! | `lines.json` | The administrator's choice between [`timelines`] |
 //! | `volumes/NAME/` | The restic repository of a volume. `password.age` or `password-*.age` in it has its password, encrypted with age |
 //!
 //! Servers have only public keys, so they cannot read the bucket's snapshots. They [`check`] sizes and checksums.
@@ -25,8 +25,6 @@ mod collector;
 mod error;
 pub mod history;
 mod keys;
-mod line_id;
-pub mod lines;
 pub mod moment;
 mod objects;
 mod probe;
@@ -37,6 +35,8 @@ mod settings;
 mod signals;
 mod snapshots;
 mod survey;
+mod timeline_id;
+pub mod timelines;
 mod transport;
 mod upload;
 pub mod uploader;

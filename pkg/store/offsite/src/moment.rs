@@ -7,22 +7,22 @@ use std::pin::pin;
 
 use backup::Archive;
 use backup::archive::segment;
-use backup::lineage::ReplacedCluster;
 use backup::replay::{LogReplay, MissingHistory};
+use backup::timeline::ReplacedCluster;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 
-use crate::lines::LineId;
 use crate::segments::LogSegment;
 use crate::snapshots::{PARALLEL, RemoteSnapshot};
+use crate::timelines::TimelineId;
 use crate::{Bucket, BucketSurvey, Error, RecoveryKey};
 
 #[derive(Clone, Copy, Default)]
 pub struct RestoreTarget {
     /// `None` for the end of the archive.
     pub time: Option<Timestamp>,
-    /// `None` for the line that was the cluster at that time.
-    pub line: Option<LineId>,
+    /// `None` for the timeline that was the cluster at that time.
+    pub timeline: Option<TimelineId>,
 }
 
 /// The damage that a reader has met.
@@ -36,7 +36,7 @@ pub struct DamageReport {
 
 pub struct FetchedArchive {
     pub archive: Archive,
-    /// The lines from which a restore of it takes over.
+    /// The timelines from which a restore of it takes over.
     pub replaces: Vec<ReplacedCluster>,
 }
 
@@ -51,15 +51,15 @@ pub async fn fetch(
     let survey = bucket.survey_with(Some(key)).await?;
     findings.problems.extend(survey.choice_problem.clone());
     let reader = PointInTimeReader { bucket, key, survey: &survey, time: wanted.time };
-    let base = reader.base(wanted.line, findings).await;
+    let base = reader.base(wanted.timeline, findings).await;
     reader.note_undescribed(base.as_ref().map_or(0, |(_, base)| base.header.created), findings);
-    let (line, base) = base?;
-    let replaces = match wanted.line {
-        Some(_) => survey.lines.all_replaced(),
+    let (timeline, base) = base?;
+    let replaces = match wanted.timeline {
+        Some(_) => survey.timelines.all_replaced(),
         None => survey.replaced_by_restore_of(&base.header),
     };
-    let mut archive = reader.replay(line, base, findings, progress).await?;
-    archive.header.earlier.clone_from(&survey.lines.named(line)?.earlier);
+    let mut archive = reader.replay(timeline, base, findings, progress).await?;
+    archive.header.earlier.clone_from(&survey.timelines.named(timeline)?.earlier);
     Ok(FetchedArchive { archive, replaces })
 }
 
@@ -75,17 +75,21 @@ impl PointInTimeReader<'_> {
         self.time.is_none_or(|time| remote.header().created.cast_signed() < time.as_second())
     }
 
-    /// The newest intact snapshot of the line from before the moment.
-    async fn base(&self, line: Option<LineId>, findings: &mut DamageReport) -> Result<(LineId, Archive), Error> {
-        let lines = &self.survey.lines;
-        let line = line.map_or_else(|| lines.at(self.time), |id| lines.named(id))?.id;
+    /// The newest intact snapshot of the timeline from before the moment.
+    async fn base(
+        &self,
+        timeline: Option<TimelineId>,
+        findings: &mut DamageReport,
+    ) -> Result<(TimelineId, Archive), Error> {
+        let timelines = &self.survey.timelines;
+        let timeline = timeline.map_or_else(|| timelines.at(self.time), |id| timelines.named(id))?.id;
         let mut failures = Vec::new();
-        for remote in self.survey.snapshots_of(line.0).into_iter().filter(|remote| self.is_early_enough(remote)) {
+        for remote in self.survey.snapshots_of(timeline.0).into_iter().filter(|remote| self.is_early_enough(remote)) {
             match Error::of_download(self.snapshot(remote).await)? {
                 Ok(archive) => {
                     let instead = self.bucket.location(&remote.listed.name);
                     findings.problems.extend(failures.iter().map(|error| format!("{error}; using {instead} instead")));
-                    return Ok((line, archive));
+                    return Ok((timeline, archive));
                 }
                 // An older snapshot may be for this key, but the one that counts is intact.
                 Err(error @ Error::WrongKey(_)) if self.is_as_uploaded(remote).await? => return Err(error),
@@ -96,7 +100,7 @@ impl PointInTimeReader<'_> {
             return Err(failures.into_iter().next().unwrap_or_else(|| Error::NoSnapshot(self.bucket.location(""))));
         }
         let why: Vec<String> = failures.iter().map(Error::to_string).collect();
-        Err(Error::NoIntactSnapshot { line, why: why.join("; "), others: lines.describe_others(line) })
+        Err(Error::NoIntactSnapshot { timeline, why: why.join("; "), others: timelines.describe_others(timeline) })
     }
 
     async fn snapshot(&self, remote: &RemoteSnapshot) -> Result<Archive, Error> {
@@ -127,24 +131,24 @@ impl PointInTimeReader<'_> {
 
     async fn replay(
         &self,
-        line: LineId,
+        timeline: TimelineId,
         base: Archive,
         findings: &mut DamageReport,
         progress: impl Fn(usize, usize),
     ) -> Result<Archive, Error> {
         let mut replay = LogReplay::new(base, self.time);
-        let log = self.survey.logs.get(&line.0).into_iter().flat_map(|log| log.keys().copied());
+        let log = self.survey.logs.get(&timeline.0).into_iter().flat_map(|log| log.keys().copied());
         let later: Vec<LogSegment> = log.filter(|segment| segment.to > replay.revision()).collect();
         let count = later.len();
         let mut unread = Vec::new();
         let mut applied = Ok(());
-        let download = |segment: LogSegment| async move { (segment, self.bucket.get(&segment.name(line.0)).await) };
+        let download = |segment: LogSegment| async move { (segment, self.bucket.get(&segment.name(timeline.0)).await) };
         let mut downloads = pin!(stream::iter(later).map(download).buffered(PARALLEL).enumerate());
         while applied.is_ok()
             && let Some((at, (segment, encrypted))) = downloads.next().await
             && replay.needs(segment.from)
         {
-            let location = self.bucket.location(&segment.name(line.0));
+            let location = self.bucket.location(&segment.name(timeline.0));
             match Error::of_download(encrypted)?
                 .and_then(|bytes| self.key.open(location, &bytes, |plain| segment::read(plain)))
             {

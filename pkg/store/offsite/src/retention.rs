@@ -1,6 +1,6 @@
 //! Deletes old backups. Only intact snapshots count as kept.
 //!
-//! A line deletes its own backups, and those of its ancestors once it has been the only current line for a day. A drill
+//! A timeline deletes its own backups, and those of its ancestors once it has been the only current timeline for a day. A drill
 //! looks like a restore until production uploads again, and must not have deleted anything by then.
 
 use std::time::Duration;
@@ -17,11 +17,11 @@ const PROBATION: Duration = Duration::from_secs(24 * 60 * 60);
 impl BucketSurvey {
     /// The clusters whose backups `cluster` may delete.
     fn prunable_by(&self, cluster: u64) -> Vec<u64> {
-        let ancestors = match self.lines.current()[..] {
+        let ancestors = match self.timelines.current()[..] {
             [own] if own.id.0 == cluster && age(own.begun) > PROBATION => &own.earlier[..],
             _ => &[],
         };
-        let is_kept = |id: &u64| self.lines.get(*id).is_some_and(|line| line.is_dropped);
+        let is_kept = |id: &u64| self.timelines.get(*id).is_some_and(|timeline| timeline.is_dropped);
         [cluster].into_iter().chain(ancestors.iter().copied().filter(|id| !is_kept(id))).collect()
     }
 
@@ -33,7 +33,7 @@ impl BucketSurvey {
 
 impl Bucket {
     /// Deletes the oldest snapshots that a node saved as `name` until `keep` are left. Returns the deleted ones. Without
-    /// a `cluster`, the bucket must have only one current line.
+    /// a `cluster`, the bucket must have only one current timeline.
     pub fn prune<'a>(
         &'a self,
         cluster: Option<u64>,
@@ -45,8 +45,8 @@ impl Bucket {
             let survey = self.survey().await?;
             let cluster = match cluster {
                 Some(cluster) => cluster,
-                None if survey.lines.all().is_empty() => return Ok(Vec::new()),
-                None => survey.lines.at(None)?.id.0,
+                None if survey.timelines.all().is_empty() => return Ok(Vec::new()),
+                None => survey.timelines.at(None)?.id.0,
             };
             self.prune_snapshots(&survey, cluster, (name, node), keep).await
         })

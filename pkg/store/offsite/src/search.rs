@@ -8,16 +8,16 @@ use backup::replay::LogReplay;
 use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, stream};
 
-use crate::lines::LineId;
 use crate::snapshots::PARALLEL;
+use crate::timelines::TimelineId;
 use crate::{Bucket, BucketSurvey, Error, RecoveryKey};
 
 pub struct StateSearch<'a> {
     pub bucket: &'a Bucket,
     pub key: &'a RecoveryKey,
     pub survey: &'a BucketSurvey,
-    /// Its ancestors are searched too. `None` for the current line.
-    pub line: Option<LineId>,
+    /// Its ancestors are searched too. `None` for the current timeline.
+    pub timeline: Option<TimelineId>,
     /// Whether the moments between the snapshots count.
     pub follows_log: bool,
     /// Unix time in seconds. The search ends with the first snapshot from before it.
@@ -29,10 +29,10 @@ impl StateSearch<'_> {
     /// `problems` gets the damaged objects, behind which a newer state may be lost.
     pub fn newest<'a>(&'a self, problems: &'a mut Vec<String>) -> LocalBoxFuture<'a, Result<Option<Archive>, Error>> {
         Box::pin(async move {
-            let lines = &self.survey.lines;
-            let line = self.line.map_or_else(|| lines.at(None), |id| lines.named(id))?;
+            let timelines = &self.survey.timelines;
+            let timeline = self.timeline.map_or_else(|| timelines.at(None), |id| timelines.named(id))?;
             let mut has_opened_one = false;
-            for cluster in [line.id.0].into_iter().chain(line.earlier.iter().copied()) {
+            for cluster in [timeline.id.0].into_iter().chain(timeline.earlier.iter().copied()) {
                 let mut searched_from = u64::MAX;
                 for remote in self.survey.snapshots_of(cluster) {
                     let base = match Error::of_download(self.bucket.fetch(&remote.listed.name, self.key).await)? {

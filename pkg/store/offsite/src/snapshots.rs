@@ -37,7 +37,7 @@ impl RemoteSnapshot {
         &self.listed.header
     }
 
-    /// Sorts the snapshots of one line. The bucket's clock decides between those of one revision.
+    /// Sorts the snapshots of one timeline. The bucket's clock decides between those of one revision.
     pub fn order(&self) -> (u64, Option<i64>, u64, &str) {
         (self.header().revision, self.described, self.header().created, &self.listed.name)
     }

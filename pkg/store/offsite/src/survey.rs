@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup::SnapshotHeader;
-use backup::lineage::ReplacedCluster;
+use backup::timeline::ReplacedCluster;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
-use crate::lines::{BackupEntry, BackupLines, LineId};
 use crate::segments::{self, Log};
 use crate::snapshots::{PARALLEL, RemoteSnapshot};
+use crate::timelines::{BackupEntry, BackupTimelines, TimelineId};
 use crate::{Bucket, Error, RecoveryKey};
 
 const CHOICE: &str = "lines.json";
@@ -18,16 +18,16 @@ const CHOICE_BYTES_MAX: usize = 1 << 20;
 
 /// The contents of [`CHOICE`].
 #[derive(Default, Serialize, Deserialize)]
-struct LineChoice {
-    /// A restore takes these lines only by name, whatever they write later.
-    dropped: BTreeSet<LineId>,
+struct TimelineChoice {
+    /// A restore takes these timelines only by name, whatever they write later.
+    dropped: BTreeSet<TimelineId>,
 }
 
 pub struct BucketSurvey {
     pub(crate) snapshots: Vec<RemoteSnapshot>,
     pub(crate) logs: BTreeMap<u64, Log>,
-    pub lines: BackupLines,
-    /// Why the administrator's choice between lines cannot be read.
+    pub timelines: BackupTimelines,
+    /// Why the administrator's choice between timelines cannot be read.
     pub choice_problem: Option<String>,
 }
 
@@ -50,7 +50,7 @@ impl Bucket {
         log_start: fn(&[RemoteSnapshot], u64) -> u64,
     ) -> BoxFuture<'a, Result<BucketSurvey, Error>> {
         Box::pin(async move {
-            // A line uploads a snapshot before its first segment, so this order shows no new line as one without snapshots.
+            // A timeline uploads a snapshot before its first segment, so this order shows no new timeline as one without snapshots.
             let clusters = segments::clusters(self).await?;
             let objects = self.list().await?;
             let mut snapshots = self.remotes(&objects).await?;
@@ -71,27 +71,27 @@ impl Bucket {
 
             let choice = match objects.iter().any(|object| object.name == CHOICE) {
                 true => Error::of_object(self.choice().await)?,
-                false => Ok(LineChoice::default()),
+                false => Ok(TimelineChoice::default()),
             };
             let choice_problem = choice.as_ref().err().map(Error::to_string);
-            let lines =
-                BackupLines::new(self.location(""), traces(&snapshots, &logs), &choice.unwrap_or_default().dropped);
-            Ok(BucketSurvey { snapshots, logs, lines, choice_problem })
+            let timelines =
+                BackupTimelines::new(self.location(""), traces(&snapshots, &logs), &choice.unwrap_or_default().dropped);
+            Ok(BucketSurvey { snapshots, logs, timelines, choice_problem })
         })
     }
 
-    async fn choice(&self) -> Result<LineChoice, Error> {
+    async fn choice(&self) -> Result<TimelineChoice, Error> {
         let text = self.get_start(CHOICE, CHOICE_BYTES_MAX).await?;
         apimachinery::json::from_slice(&text)
             .map_err(|why| Error::Damaged { location: self.location(CHOICE), why: why.to_string() })
     }
 
-    /// Makes `line` the one that restores take. Deletes nothing, and a later choice can undo it. Returns the new lines.
-    pub async fn choose(&self, line: LineId) -> Result<BackupLines, Error> {
-        let mut lines = self.survey().await?.lines;
-        let choice = LineChoice { dropped: lines.keep_only(line)? };
+    /// Makes `timeline` the one that restores take. Deletes nothing, and a later choice can undo it. Returns the new timelines.
+    pub async fn choose(&self, timeline: TimelineId) -> Result<BackupTimelines, Error> {
+        let mut timelines = self.survey().await?.timelines;
+        let choice = TimelineChoice { dropped: timelines.keep_only(timeline)? };
         self.put(CHOICE, &serde_json::to_vec(&choice).map_err(std::io::Error::from)?).await?;
-        Ok(lines)
+        Ok(timelines)
     }
 }
 
@@ -119,7 +119,7 @@ fn traces<'a>(snapshots: &'a [RemoteSnapshot], logs: &BTreeMap<u64, Log>) -> BTr
         });
     }
     for (cluster, log) in logs {
-        // Checksums alone remain if somebody deletes a line by hand.
+        // Checksums alone remain if somebody deletes a timeline by hand.
         if !traces.contains_key(cluster) && log.values().all(|stored| stored.object.is_none()) {
             continue;
         }
@@ -147,9 +147,9 @@ impl BucketSurvey {
         own
     }
 
-    /// The lines from which a cluster takes over if it is restored now from the snapshot with this header.
+    /// The timelines from which a cluster takes over if it is restored now from the snapshot with this header.
     pub fn replaced_by_restore_of(&self, header: &SnapshotHeader) -> Vec<ReplacedCluster> {
         let earlier: Vec<u64> = header.cluster.into_iter().chain(header.earlier.iter().copied()).collect();
-        self.lines.replaced_by(&earlier, None)
+        self.timelines.replaced_by(&earlier, None)
     }
 }

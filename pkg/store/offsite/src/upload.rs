@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backup::directory::{ListedSnapshot, time_of};
-use backup::{Lineage, SnapshotHeader, SnapshotKeeper};
+use backup::{SnapshotHeader, SnapshotKeeper, StoreTimeline};
 use component_base::task::spawn_blocking;
 
 use crate::keys::{self, AgeRecipient};
@@ -42,9 +42,9 @@ impl OffsiteTarget {
     /// Encrypts and uploads a snapshot of this server, unless the bucket has it. Returns its name there.
     pub async fn upload(&self, keeper: &SnapshotKeeper, snapshot: &ListedSnapshot) -> Result<String, Error> {
         let _only = self.uploading.lock().await;
-        let mut lineage = Lineage::of(keeper.storage());
-        if lineage.start.as_ref().is_some_and(|start| start.replaces.is_none()) {
-            lineage = record_lineage(keeper, &self.bucket.survey().await?).await?;
+        let mut timeline = StoreTimeline::of(keeper.storage());
+        if timeline.start.as_ref().is_some_and(|start| start.replaces.is_none()) {
+            timeline = record_timeline(keeper, &self.bucket.survey().await?).await?;
         }
         let (name, is_there) = self.name_for(snapshot).await?;
         if !is_there {
@@ -54,9 +54,9 @@ impl OffsiteTarget {
             let encrypted = spawn_blocking(move || encrypt(&directory, &local, &recipients)).await??;
             let checksum = self.bucket.put_from(&format!("{name}.age"), tokio::fs::File::from_std(encrypted)).await?;
             let mut header = snapshot.header.clone();
-            let late = snapshot.header.cluster != Some(lineage.cluster);
+            let late = snapshot.header.cluster != Some(timeline.cluster);
             if !late {
-                header = SnapshotHeader { earlier: lineage.earlier, start: lineage.start, ..header };
+                header = SnapshotHeader { earlier: timeline.earlier, start: timeline.start, ..header };
             }
             let listed = ListedSnapshot { name: name.clone(), header, ..snapshot.clone() };
             let keys = Some(self.recipients.iter().map(AgeRecipient::fingerprint).collect());
@@ -68,7 +68,7 @@ impl OffsiteTarget {
         Ok(name)
     }
 
-    /// A name that replaces no other snapshot, and whether the bucket already has this one under it. Another line may
+    /// A name that replaces no other snapshot, and whether the bucket already has this one under it. Another timeline may
     /// have a node of the same name, and the same schedule.
     async fn name_for(&self, snapshot: &ListedSnapshot) -> Result<(String, bool), Error> {
         let objects = self.bucket.list().await?;
@@ -107,19 +107,19 @@ fn encrypt(directory: &Path, name: &str, recipients: &[AgeRecipient]) -> Result<
     Ok(encrypted)
 }
 
-/// Completes the cluster's lineage from the bucket: the lines that it replaces, if its restore has not seen the bucket,
+/// Completes the cluster's timeline from the bucket: the timelines that it replaces, if its restore has not seen the bucket,
 /// and earlier IDs that only its backups remember.
-pub(crate) async fn record_lineage(keeper: &SnapshotKeeper, survey: &BucketSurvey) -> Result<Lineage, Error> {
-    let complete = |lineage: &mut Lineage| {
-        for id in lineage.ids() {
-            lineage.add_earlier(survey.lines.get(id).map_or(&[], |line| &line.earlier));
+pub(crate) async fn record_timeline(keeper: &SnapshotKeeper, survey: &BucketSurvey) -> Result<StoreTimeline, Error> {
+    let complete = |timeline: &mut StoreTimeline| {
+        for id in timeline.ids() {
+            timeline.add_earlier(survey.timelines.get(id).map_or(&[], |timeline| &timeline.earlier));
         }
-        if let Some(start) = lineage.start.as_mut().filter(|start| start.replaces.is_none()) {
-            start.replaces = Some(survey.lines.replaced_by(&lineage.earlier, Some(lineage.cluster)));
+        if let Some(start) = timeline.start.as_mut().filter(|start| start.replaces.is_none()) {
+            start.replaces = Some(survey.timelines.replaced_by(&timeline.earlier, Some(timeline.cluster)));
         }
     };
-    let known = Lineage::of(keeper.storage());
-    let mut completed = Lineage::of(keeper.storage());
+    let known = StoreTimeline::of(keeper.storage());
+    let mut completed = StoreTimeline::of(keeper.storage());
     complete(&mut completed);
-    if completed == known { Ok(known) } else { Ok(Lineage::update(keeper.storage(), complete).await?) }
+    if completed == known { Ok(known) } else { Ok(StoreTimeline::update(keeper.storage(), complete).await?) }
 }

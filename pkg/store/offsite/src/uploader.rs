@@ -142,7 +142,7 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
 
     async fn look(&self, checks: bool, pacing: &mut UploadPacing) -> Result<(BucketSurvey, BucketFinding), Error> {
         let survey = self.offsite.bucket.survey().await?;
-        upload::record_lineage(&self.keeper, &survey).await?;
+        upload::record_timeline(&self.keeper, &survey).await?;
         if !checks {
             return Ok((survey, BucketFinding::default()));
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::keys::{self, AgeRecipient, RecoveryKey};
-use crate::lines::{BackupLine, BackupLines};
+use crate::timelines::{BackupTimeline, BackupTimelines};
 use crate::{Bucket, Error, OffsiteTarget};
 
 const FOLDER: &str = "volumes";
@@ -54,12 +54,12 @@ impl From<Bucket> for VolumeFolder {
     }
 }
 
-impl BackupLines {
-    /// The lines whose parent went on beside them, and was not dropped. Their volumes are not the real ones.
-    pub fn branches(&self) -> impl Iterator<Item = &BackupLine> {
-        self.all().iter().filter(|line| {
-            let parent = line.earlier.first().and_then(|id| self.get(*id));
-            parent.is_some_and(|parent| !parent.is_dropped && !line.ends(parent, true))
+impl BackupTimelines {
+    /// The timelines whose parent went on beside them, and was not dropped. Their volumes are not the real ones.
+    pub fn branches(&self) -> impl Iterator<Item = &BackupTimeline> {
+        self.all().iter().filter(|timeline| {
+            let parent = timeline.earlier.first().and_then(|id| self.get(*id));
+            parent.is_some_and(|parent| !parent.is_dropped && !timeline.ends(parent, true))
         })
     }
 }
@@ -71,8 +71,8 @@ impl VolumeFolder {
         Self { bucket: self.bucket.impatient(), ..self }
     }
 
-    pub async fn lines(&self) -> Result<BackupLines, Error> {
-        Ok(self.bucket.survey().await?.lines)
+    pub async fn timelines(&self) -> Result<BackupTimelines, Error> {
+        Ok(self.bucket.survey().await?.timelines)
     }
 
     pub fn location(&self, path: &str) -> String {

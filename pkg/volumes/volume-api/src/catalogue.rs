@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::Secret;
 use crate::counter::CopyCounter;
 use crate::files::RepositoryName;
 use crate::job::JobError;
-pub use crate::lines::BackupOrigin;
-use crate::lines::ClusterLine;
 use crate::record::BackupDescription;
+pub use crate::timelines::BackupOrigin;
+use crate::timelines::TimelineLabel;
 
 #[derive(Clone, Debug)]
 pub struct BackupEntry {
@@ -20,7 +20,7 @@ pub struct BackupEntry {
     /// Names the instant within the repository. [`Self::counter`] orders backups.
     pub time: Timestamp,
     pub bytes: u64,
-    pub line: Option<ClusterLine>,
+    pub timeline: Option<TimelineLabel>,
     pub origin: BackupOrigin,
     /// A check has found that some of its data is lost.
     pub is_damaged: bool,

@@ -36,7 +36,7 @@ pub fn credible_times(times: &[Timestamp], now: Timestamp) -> Vec<Option<Timesta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lines::tests::hour;
+    use crate::timelines::tests::hour;
 
     #[test]
     fn the_counter_rises_when_the_clock_is_set_back() {

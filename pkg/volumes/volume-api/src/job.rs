@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::keys::Password;
-use crate::lines::LineView;
 use crate::location::VolumeLocation;
 use crate::retention::Retention;
 pub use crate::stamp::ClaimName;
 use crate::stamp::DataStamp;
 use crate::stamp::timeline::{Timeline, TimelinePoint};
+use crate::timelines::TimelineView;
 
 /// The kubelet's path for jobs, and the protocol to which a request there upgrades.
 pub const PATH: &str = "/volumeJobs";
@@ -123,7 +123,7 @@ pub struct SaveTask {
 pub enum SavePurpose {
     /// Runs the pods' hooks, checks the repository, and deletes old backups.
     Backup {
-        /// A worker of 0.3.0 keeps this many backups, of whatever line. Newer servers send 0, which keeps all.
+        /// A worker of 0.3.0 keeps this many backups, of whatever timeline. Newer servers send 0, which keeps all.
         retention: usize,
         /// A server of 0.3.0 sends none.
         policy: Option<Box<BackupPolicy>>,
@@ -143,7 +143,8 @@ pub struct BackupPolicy {
     /// Reads all stored data back, not only a share.
     pub reads_all: bool,
     /// The transport fills this in, and labels the descriptions.
-    pub lines: LineView,
+    #[serde(rename = "lines")]
+    pub timelines: TimelineView,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::counter::credible_times;
-use crate::lines::{DatedBackup, LineView};
+use crate::timelines::{DatedBackup, TimelineView};
 
 const NEWEST: usize = 5;
 const DAY_SECONDS: i64 = 24 * 3600;
@@ -32,8 +32,13 @@ impl Retention {
 
     /// Returns the backups of one repository that go after the backup of `own`. That one counts as the newest, even if a
     /// clock was set back. A damaged backup takes the place of no intact one.
-    pub fn expired<'a>(self, lines: &LineView, backups: &'a [DatedBackup], own: Timestamp) -> Vec<&'a DatedBackup> {
-        let mut scheduled = lines.governed(backups, own);
+    pub fn expired<'a>(
+        self,
+        timelines: &TimelineView,
+        backups: &'a [DatedBackup],
+        own: Timestamp,
+    ) -> Vec<&'a DatedBackup> {
+        let mut scheduled = timelines.governed(backups, own);
         scheduled.retain(|backup| backup.label.as_ref().is_none_or(|label| !label.is_requested));
         scheduled.sort_by_key(|backup| (backup.time != own, Reverse(backup.counter())));
 
@@ -66,10 +71,14 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lines::tests::{backup, counted, hour, view};
+    use crate::timelines::tests::{backup, counted, hour, view};
 
-    fn expired(count: usize, lines: &LineView, all: &[DatedBackup], own: i64) -> Vec<i64> {
-        Retention::of_count(count).expired(lines, all, hour(own)).iter().map(|it| it.time.as_second() / 3600).collect()
+    fn expired(count: usize, timelines: &TimelineView, all: &[DatedBackup], own: i64) -> Vec<i64> {
+        Retention::of_count(count)
+            .expired(timelines, all, hour(own))
+            .iter()
+            .map(|it| it.time.as_second() / 3600)
+            .collect()
     }
 
     #[test]
@@ -110,13 +119,13 @@ mod tests {
     }
 
     #[test]
-    fn a_line_deletes_the_backups_of_another_only_a_day_after_that_has_ended() {
+    fn a_timeline_deletes_the_backups_of_another_only_a_day_after_that_has_ended() {
         let all = |last| vec![DatedBackup::default(), backup("a", 5), backup("ba", 11), backup("ba", last)];
         assert_eq!(expired(1, &view("a"), &all(12), 5), [0]);
         assert_eq!(expired(1, &view("ba"), &all(12), 12), [11]);
         assert_eq!(expired(1, &view("ba"), &all(40), 40), [11, 5, 0]);
         assert_eq!(expired(1, &view("ba"), &[all(40), vec![backup("a", 20)]].concat(), 40), [11]);
-        assert_eq!(expired(1, &LineView { current: ["a".into()].into(), ..view("ba") }, &all(40), 40), [11]);
-        assert!(expired(1, &LineView { dropped: ["b".into()].into(), ..view("ba") }, &all(40), 40).is_empty());
+        assert_eq!(expired(1, &TimelineView { current: ["a".into()].into(), ..view("ba") }, &all(40), 40), [11]);
+        assert!(expired(1, &TimelineView { dropped: ["b".into()].into(), ..view("ba") }, &all(40), 40).is_empty());
     }
 }

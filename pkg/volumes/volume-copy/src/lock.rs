@@ -54,7 +54,7 @@ pub struct RepositoryLock {
 }
 
 impl RepositoryLock {
-    /// Only one process at a time works for an `owner`, such as the leader for a line. So the locks of its other
+    /// Only one process at a time works for an `owner`, such as the leader for a timeline. So the locks of its other
     /// processes are abandoned.
     pub fn take(
         files: Arc<dyn RepositoryFiles>,

@@ -12,8 +12,8 @@ use rustic_core::{
 use volume_api::files::{FileError, FileKind, is_id};
 use volume_api::job::CopyMethod;
 use volume_api::keys::Password;
-use volume_api::lines::{BackupLabel, DatedBackup};
 use volume_api::record::CompleteCopy;
+use volume_api::timelines::{BackupLabel, DatedBackup};
 
 use crate::backend::{RepositoryBackend, RepositoryFiles};
 use crate::error::{Error, Result};

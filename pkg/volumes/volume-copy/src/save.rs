@@ -14,9 +14,9 @@ use volume_api::files::{FileAction, FileKind};
 use volume_api::job::{
     BackupPolicy, ClaimName, CopyMethod, JobOutcome, KubeletCall, PRUNE_FAILED, SavePurpose, SaveTask, VolumeToSave,
 };
-use volume_api::lines::BackupLabel;
 use volume_api::retention::Retention;
 use volume_api::room::RoomNeed;
+use volume_api::timelines::BackupLabel;
 
 use crate::archive::{ArchiveRun, ContentSource};
 use crate::backend::RepositoryFiles;
@@ -103,7 +103,7 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
             // A move builds on the standby copy, whose files it hashes anyway. So it needs only intact trees.
             check = mend(repository.raw(), CheckedShare::NOTHING, &context.meter)?;
         }
-        let parent = repository.parent(policy.as_ref().map(|policy| policy.lines.own.id.as_str()))?;
+        let parent = repository.parent(policy.as_ref().map(|policy| policy.timelines.own.id.as_str()))?;
         volumes.push(VolumeSave {
             volume,
             tree: Arc::new(tree),
@@ -140,7 +140,7 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
     Ok(outcome)
 }
 
-/// The count of a server of 0.3.0 names no line, so it applies only to backups without a label.
+/// The count of a server of 0.3.0 names no timeline, so it applies only to backups without a label.
 fn policy_of(purpose: &SavePurpose) -> Option<BackupPolicy> {
     let SavePurpose::Backup { retention, policy } = purpose else { return None };
     let counted = || BackupPolicy { retention: Retention::of_count(*retention), ..BackupPolicy::default() };
@@ -244,7 +244,7 @@ impl VolumeSave<'_> {
 
         self.context.meter.begin("deleting old backups", 0);
         let locked = match purpose {
-            _ if policy.lines.is_dropped() => return Ok(warnings),
+            _ if policy.timelines.is_dropped() => return Ok(warnings),
             SavePurpose::Backup { policy: Some(_), .. } => self.repository.lock_exclusively(),
             // A server of 0.3.0 knows no locks.
             _ => Ok(()),

@@ -21,7 +21,7 @@ pub(crate) fn points_of_backups(repository: &VolumeRepository, policy: &BackupPo
     let mut points = Vec::new();
     for snapshot in repository.snapshots()? {
         let backup = dated(&snapshot);
-        if !backup.is_damaged && backup.line().is_some_and(|line| line.id == policy.lines.own.id) {
+        if !backup.is_damaged && backup.timeline().is_some_and(|timeline| timeline.id == policy.timelines.own.id) {
             points.extend(snapshot.description.as_deref().and_then(TimelinePoint::read));
         }
     }

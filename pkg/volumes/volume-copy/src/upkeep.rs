@@ -31,10 +31,11 @@ impl VolumeRepository {
         mend(self.raw(), if reads_all { CheckedShare::ALL } else { CheckedShare::since(last, now) }, meter)
     }
 
-    /// The copy with which the next one compares its files: the newest, if possible of this line. It must have all its
+    /// The copy with which the next one compares its files: the newest, if possible of this timeline. It must have all its
     /// trees, because rustic does not store an unchanged tree again.
-    pub(crate) fn parent(&self, line: Option<&str>) -> Result<Option<SnapshotFile>> {
-        let is_own = |snapshot: &SnapshotFile| dated(snapshot).line().map(|line| line.id.as_str()) == line;
+    pub(crate) fn parent(&self, timeline: Option<&str>) -> Result<Option<SnapshotFile>> {
+        let is_own =
+            |snapshot: &SnapshotFile| dated(snapshot).timeline().map(|timeline| timeline.id.as_str()) == timeline;
         let Some(newest) = self.snapshots()?.into_iter().max_by_key(is_own) else { return Ok(None) };
         Ok(self.has_all_trees(&newest)?.then_some(newest))
     }
@@ -71,7 +72,7 @@ impl VolumeRepository {
     pub(crate) fn expire(&self, policy: &BackupPolicy, own: Timestamp) -> Result<()> {
         let snapshots = self.snapshots()?;
         let backups: Vec<_> = snapshots.iter().map(dated).collect();
-        let expired = policy.retention.expired(&policy.lines, &backups, own);
+        let expired = policy.retention.expired(&policy.timelines, &backups, own);
         for (snapshot, backup) in snapshots.iter().zip(&backups) {
             // Somebody has made a snapshot without a description with restic.
             if expired.contains(&backup) && snapshot.description.is_some() {

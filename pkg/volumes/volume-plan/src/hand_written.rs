@@ -193,7 +193,7 @@ mod tests {
             id: "1".into(),
             time: Timestamp::UNIX_EPOCH,
             bytes: 1,
-            line: None,
+            timeline: None,
             origin: BackupOrigin::Own,
             is_damaged: false,
             description: from_value(description).unwrap(),

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use kube::api::ListParams;
 use serde_json::Value;
 use volume_api::inventory::{self, InventoryError, InventoryRequest};
-use volume_api::lines::ClusterLine;
+use volume_api::timelines::TimelineLabel;
 use volume_api::volume::LocalVolume;
 
 use crate::disks::timelines;
@@ -41,7 +41,7 @@ pub fn read<'a>(client: &'a Client, namespace: Option<&'a str>) -> BoxFuture<'a,
 /// A node may still follow the cluster from before a restore, so only a server knows it.
 pub(crate) async fn cluster_id(client: &Client) -> kube::Result<String> {
     let info: Option<Value> = raw::get_object(client, CONFIG_PATH).await?;
-    Ok(ClusterLine::new(info.and_then(|info| info["lineage"]["cluster"].as_u64()), &[]).id)
+    Ok(TimelineLabel::new(info.and_then(|info| info["lineage"]["cluster"].as_u64()), &[]).id)
 }
 
 fn scoped<K>(client: &Client, namespace: Option<&str>) -> Api<K>

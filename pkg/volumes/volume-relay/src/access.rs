@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use volume_api::files::{FileAction, FileError, FileKind, FileReply, FileRequest, FileResult};
 use volume_api::job::{SavePurpose, SaveTask, Task, UnpackTask, VolumeToSave};
 use volume_api::keys::Password;
-use volume_api::lines::BackupLabel;
+use volume_api::timelines::BackupLabel;
 use volume_copy::{LockMode, RepositoryLock};
 
 use crate::locks::HeldLock;
@@ -29,7 +29,7 @@ impl BackupAccess {
         Self { shelf, locks: HashMap::new(), may_write: false, owns_passwords: false, unproven: Vec::new() }
     }
 
-    /// Locks the task's repositories, and tells a backup its line.
+    /// Locks the task's repositories, and tells a backup its timeline.
     pub async fn open(&mut self, task: &mut Task) -> Result<(), FileError> {
         match task {
             Task::Save(task) => self.open_for_backup(task).await,
@@ -42,12 +42,12 @@ impl BackupAccess {
 
     async fn open_for_backup(&mut self, task: &mut SaveTask) -> Result<(), FileError> {
         let SavePurpose::Backup { policy: Some(policy), .. } = &mut task.purpose else { return Ok(()) };
-        policy.lines = self.shelf.lines().await?;
+        policy.timelines = self.shelf.timelines().await?;
         self.may_write = true;
-        self.owns_passwords = policy.lines.owns_passwords(jiff::Timestamp::now());
+        self.owns_passwords = policy.timelines.owns_passwords(jiff::Timestamp::now());
 
         for volume in &mut task.volumes {
-            let labelled = BackupLabel::attach(&volume.description, &self.shelf.lineage, policy.is_requested);
+            let labelled = BackupLabel::attach(&volume.description, &self.shelf.timeline, policy.is_requested);
             volume.description = labelled.map_err(|error| FileError::Failed(error.to_string()))?;
             self.lock(&volume.repository, &volume.password, LockMode::Write).await?;
 
@@ -62,8 +62,8 @@ impl BackupAccess {
     }
 
     async fn lock(&mut self, name: &str, password: &Password, mode: LockMode) -> Result<(), FileError> {
-        let line = self.shelf.lineage.id.clone();
-        let lock = HeldLock::take(&self.shelf.place, name.to_owned(), password.clone(), line, mode).await?;
+        let timeline = self.shelf.timeline.id.clone();
+        let lock = HeldLock::take(&self.shelf.place, name.to_owned(), password.clone(), timeline, mode).await?;
         self.locks.insert(name.to_owned(), lock);
         Ok(())
     }
@@ -110,7 +110,7 @@ mod tests {
     async fn a_restore_locks_its_own_repository_and_only_reads_it() {
         let directory = tempfile::tempdir().unwrap();
         let place = BackupPlace::Directory(directory.path().to_owned());
-        let mut access = BackupAccess::new(BackupShelf { place, lineage: Default::default() });
+        let mut access = BackupAccess::new(BackupShelf { place, timeline: Default::default() });
         let backup = Some(("a_b_c".to_owned(), Password::of_nodes()));
         access.open(&mut Task::Unpack(UnpackTask { backup, ..UnpackTask::default() })).await.unwrap();
 

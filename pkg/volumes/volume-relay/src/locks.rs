@@ -46,7 +46,7 @@ impl HeldLock {
         place: &BackupPlace,
         name: String,
         password: Password,
-        line: String,
+        timeline: String,
         mode: LockMode,
     ) -> Result<Self, FileError> {
         let files = place.blocking();
@@ -57,7 +57,7 @@ impl HeldLock {
         let repository = name.clone();
         let hold = move || {
             // The job may have ended before it gets these answers.
-            match RepositoryLock::take(files, &name, &password, &line, mode) {
+            match RepositoryLock::take(files, &name, &password, &timeline, mode) {
                 Ok(lock) => {
                     tell_end.send_replace(end_of(&lock));
                     let _ = tell_taken.send(Ok(()));

@@ -9,7 +9,7 @@ use volume_api::keys::{self, Password};
 use crate::place::{BackupPlace, from_bucket};
 use crate::shelf::BackupShelf;
 
-/// `is_owner` comes from [`volume_api::lines::LineView::owns_passwords`].
+/// `is_owner` comes from [`volume_api::timelines::TimelineView::owns_passwords`].
 pub(crate) async fn store_password(
     folder: &VolumeFolder,
     repository: &str,
@@ -32,7 +32,7 @@ impl BackupShelf {
             return Ok(());
         }
 
-        let is_owner = self.lines().await?.owns_passwords(Timestamp::now());
+        let is_owner = self.timelines().await?.owns_passwords(Timestamp::now());
         if state == PasswordState::Beside && !is_owner {
             return Ok(());
         }

@@ -13,8 +13,8 @@ use volume_api::job::{
     CopyLimits, FileRoute, Job, JobDispatch, JobError, JobOutcome, JobTransport, Progress, RUNNING_HOOKS, Task,
 };
 use volume_api::job_thread;
-use volume_api::lines::ClusterLine;
 use volume_api::room::NO_SPACE;
+use volume_api::timelines::TimelineLabel;
 use volume_api::wire::JobMessage;
 
 use crate::access::BackupAccess;
@@ -25,7 +25,7 @@ use crate::shelf::BackupShelf;
 /// The server on which the relay runs.
 #[async_trait]
 pub trait RelayHost: Send + Sync {
-    fn line(&self) -> ClusterLine;
+    fn timeline(&self) -> TimelineLabel;
 
     /// Fails if this server must not use its place of backups.
     async fn check_place(&self, place: &BackupPlace, writes: bool) -> Result<(), JobError>;
@@ -112,7 +112,7 @@ impl VolumeRelay {
     }
 
     fn shelf(&self) -> BackupShelf {
-        BackupShelf { place: self.place.clone(), lineage: self.host.line() }
+        BackupShelf { place: self.place.clone(), timeline: self.host.timeline() }
     }
 
     async fn turn_on(&self, node: &str) -> OwnedMutexGuard<()> {
@@ -130,7 +130,7 @@ impl VolumeRelay {
         mut turn: Option<OwnedMutexGuard<()>>,
         progress: watch::Sender<Progress>,
     ) -> Result<JobOutcome, JobError> {
-        let job = |task| Job { task, limits: self.limits, cluster: Some(self.host.line().id), now: None };
+        let job = |task| Job { task, limits: self.limits, cluster: Some(self.host.timeline().id), now: None };
         let mut second = None;
         match files {
             FileRoute::Node(node, served) => {

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Secret;
 use volume_api::catalogue::{BackupEntry, BackupListing, BackupOrigin};
 use volume_api::files::{FileError, RepositoryName};
 use volume_api::keys;
-use volume_api::lines::{ClusterLine, LineView};
+use volume_api::timelines::{TimelineLabel, TimelineView};
 use volume_copy::{StoredCopies, StoredCopy};
 
 use crate::place::{BackupPlace, from_bucket};
@@ -21,7 +21,7 @@ const PARALLEL_REPOSITORIES: usize = 8;
 #[derive(Clone)]
 pub struct BackupShelf {
     pub place: BackupPlace,
-    pub lineage: ClusterLine,
+    pub timeline: TimelineLabel,
 }
 
 pub struct ShelvedBackup {
@@ -39,16 +39,17 @@ pub struct ShelfContents {
 }
 
 impl BackupShelf {
-    pub fn lines(&self) -> BoxFuture<'_, Result<LineView, FileError>> {
+    pub fn timelines(&self) -> BoxFuture<'_, Result<TimelineView, FileError>> {
         Box::pin(async move {
-            let mut view = LineView { own: self.lineage.clone(), ..LineView::default() };
+            let mut view = TimelineView { own: self.timeline.clone(), ..TimelineView::default() };
             let BackupPlace::Bucket(folder) = &self.place else { return Ok(view) };
 
-            let lines = folder.lines().await.map_err(from_bucket)?;
-            view.current = lines.current().iter().map(|line| line.id.to_string()).collect();
-            view.branches = lines.branches().map(|line| line.id.to_string()).collect();
-            view.dropped = lines.all().iter().filter(|it| it.is_dropped).map(|it| it.id.to_string()).collect();
-            view.began = lines.all().iter().map(|line| (line.id.to_string(), line.began_at())).collect();
+            let timelines = folder.timelines().await.map_err(from_bucket)?;
+            view.current = timelines.current().iter().map(|timeline| timeline.id.to_string()).collect();
+            view.branches = timelines.branches().map(|timeline| timeline.id.to_string()).collect();
+            view.dropped = timelines.all().iter().filter(|it| it.is_dropped).map(|it| it.id.to_string()).collect();
+            view.began =
+                timelines.all().iter().map(|timeline| (timeline.id.to_string(), timeline.began_at())).collect();
             Ok(view)
         })
     }
@@ -78,7 +79,7 @@ impl BackupShelf {
             }
 
             if !contents.backups.is_empty() {
-                contents.judge(&self.lines().await?);
+                contents.judge(&self.timelines().await?);
             }
             Ok(contents)
         })
@@ -115,10 +116,10 @@ impl ShelfContents {
         }
     }
 
-    fn judge(&mut self, lines: &LineView) {
+    fn judge(&mut self, timelines: &TimelineView) {
         self.backups.sort_by_key(|it| (it.repository.claim.clone(), it.copy.backup.counter()));
         for of_claim in self.backups.chunk_by_mut(|a, b| a.repository.claim == b.repository.claim) {
-            let origins = lines.origins(&of_claim.iter().map(|it| it.copy.backup.clone()).collect::<Vec<_>>());
+            let origins = timelines.origins(&of_claim.iter().map(|it| it.copy.backup.clone()).collect::<Vec<_>>());
             for (backup, origin) in of_claim.iter_mut().zip(origins) {
                 backup.origin = origin;
             }
@@ -132,9 +133,10 @@ impl From<ShelfContents> for BackupListing {
         let mut skipped = BTreeSet::new();
         for ShelvedBackup { repository, copy, origin } in backups {
             let claim = &repository.claim;
-            if let (BackupOrigin::Dropped, Some(line)) = (origin, copy.backup.line()) {
+            if let (BackupOrigin::Dropped, Some(timeline)) = (origin, copy.backup.timeline()) {
                 let why = "that one was dropped, or ran beside this one";
-                skipped.insert(format!("PVC {claim}: backups of the cluster {} are skipped, because {why}", line.id));
+                skipped
+                    .insert(format!("PVC {claim}: backups of the cluster {} are skipped, because {why}", timeline.id));
             }
 
             let Ok(description) = json::from_str(&copy.description) else {
@@ -149,7 +151,7 @@ impl From<ShelfContents> for BackupListing {
                 id: copy.id,
                 time: copy.backup.time,
                 bytes: copy.bytes,
-                line: copy.backup.line().cloned(),
+                timeline: copy.backup.timeline().cloned(),
                 origin,
                 is_damaged: copy.backup.is_damaged,
                 description,

@@ -161,11 +161,11 @@ async fn try_bucket(admin: &AdminOptions, settings: &RecoverySettings, is_in_use
         }
     };
 
-    let lines = bucket.survey().await.map_err(explain)?.lines;
-    let own = admin::get::<ClusterInfoResponse>(admin, CONFIG_PATH).await?.lineage;
+    let timelines = bucket.survey().await.map_err(explain)?.timelines;
+    let own = admin::get::<ClusterInfoResponse>(admin, CONFIG_PATH).await?.timeline;
     let is_own = |id: u64| own.cluster == Some(id) || own.earlier.contains(&id);
     ensure!(
-        is_in_use || lines.current().iter().all(|line| is_own(line.id.0)),
+        is_in_use || timelines.current().iter().all(|timeline| is_own(timeline.id.0)),
         "{} has the backups of another cluster. Choose another folder, or bring that cluster back with \
          `coracle recover FILE` and its recovery file",
         bucket.location("")

@@ -11,7 +11,7 @@ use component_base::clock::{Clock as _, SystemClock};
 use config::joining::TokenOptions;
 use config::machine::RejoinOptions;
 use join::ClusterClient;
-use join::protocol::{ClusterInfoResponse, ClusterLineage};
+use join::protocol::{ClusterInfoResponse, ClusterTimeline};
 use join::redirection::{self, JoinRedirection};
 use membership::departure::{self, Departure};
 use membership::reset::describe_aside;
@@ -35,7 +35,7 @@ struct Rejoin {
     url: String,
     token: String,
     cluster: ClusterClient,
-    lineage: ClusterLineage,
+    timeline: ClusterTimeline,
     has_applications: Option<bool>,
     /// The command has a token of its own, instead of that of this machine.
     is_token_given: bool,
@@ -119,19 +119,19 @@ impl Rejoin {
         };
 
         let cluster = ClusterClient::find(&url, &token, None).await?;
-        let ClusterInfoResponse { lineage, has_applications, .. } = cluster.cluster_info().await?;
+        let ClusterInfoResponse { timeline, has_applications, .. } = cluster.cluster_info().await?;
         if service.role() == "server" {
             cluster.check_server_token().await?;
         }
         let is_confirmed = options.yes;
-        Ok(Self { service, data_dir, url, token, cluster, lineage, has_applications, is_token_given, is_confirmed })
+        Ok(Self { service, data_dir, url, token, cluster, timeline, has_applications, is_token_given, is_confirmed })
     }
 
     async fn prepare_server(&self) -> anyhow::Result<()> {
         let directory = membership::ServerDirectory::of(&self.data_dir);
         // A damaged store is a reason to join again.
         let own = membership::store_owner(&self.data_dir.join("server/db")).ok().flatten();
-        let is_member = own.as_ref().is_none_or(|own| self.lineage.members.contains(&own.member));
+        let is_member = own.as_ref().is_none_or(|own| self.timeline.members.contains(&own.member));
         let has_data = directory.has_files() && !directory.is_joining();
 
         if has_data {
@@ -139,9 +139,9 @@ impl Rejoin {
                 self.check_departure(own).await?;
             }
             let ours = own.as_ref().and_then(|own| own.cluster);
-            if ours.is_some_and(|id| self.lineage.earlier.contains(&id)) {
+            if ours.is_some_and(|id| self.timeline.earlier.contains(&id)) {
                 println!("The cluster was restored or reset. Changes that it lacks stay in this server's old data.");
-            } else if ours.is_some() && ours != self.lineage.cluster {
+            } else if ours.is_some() && ours != self.timeline.cluster {
                 self.print_other_cluster()?;
             }
             self.confirm(&format!("Set this server's store and keys aside, and join {}?", self.url))?;
@@ -179,7 +179,7 @@ impl Rejoin {
         let mut departure = Departure {
             own,
             has_applications: true,
-            destination: &self.lineage,
+            destination: &self.timeline,
             destination_has_applications: self.has_applications,
             is_chosen: false,
         };
@@ -221,7 +221,7 @@ impl Rejoin {
 
     async fn prepare_agent(&self) -> anyhow::Result<()> {
         let name = self.service.setting("node-name");
-        let is_new = redirection::needs_new_identity(&self.data_dir, &name, &self.token, &self.lineage)?;
+        let is_new = redirection::needs_new_identity(&self.data_dir, &name, &self.token, &self.timeline)?;
         if is_new {
             self.print_other_cluster()?;
             self.confirm(&format!("Set this agent's keys aside, and join {} as a new node?", self.url))?;

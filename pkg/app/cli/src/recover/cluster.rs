@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
-use backup::lineage::ReplacedCluster;
 use backup::restore::{self, cluster_in};
+use backup::timeline::ReplacedCluster;
 use backup::{Archive, rehearsal};
 use backup_coverage::Coverage;
 use client::Cached as _;
@@ -94,13 +94,13 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
         others.hand_over(&request.context, old, &own, &found.archive).await.context(AGAIN)?;
     }
     server.stop().await.context(AGAIN)?;
-    found.replaces = ended_lines(request, found.replaces.take(), replaced).await;
+    found.replaces = ended_timelines(request, found.replaces.take(), replaced).await;
     journal.restored = replace_store(request, &server, &settings, found).context(AGAIN)?;
     complete(request, &server, journal).await.context(AGAIN)
 }
 
-/// This machine's `old` cluster has written to the bucket since the plan, and would otherwise count as a second line.
-async fn ended_lines(
+/// This machine's `old` cluster has written to the bucket since the plan, and would otherwise count as a second timeline.
+async fn ended_timelines(
     request: &RecoveryRequest,
     planned: Option<Vec<ReplacedCluster>>,
     old: Option<u64>,
@@ -110,9 +110,9 @@ async fn ended_lines(
     // Without an answer, the restored server looks for itself.
     let survey = bucket.survey().await.ok()?;
 
-    ended.retain(|line| line.cluster != cluster);
-    let line = survey.lines.all().iter().find(|line| line.id.0 == cluster);
-    ended.extend(line.map(|line| ReplacedCluster { cluster, revision: line.revision }));
+    ended.retain(|timeline| timeline.cluster != cluster);
+    let timeline = survey.timelines.all().iter().find(|timeline| timeline.id.0 == cluster);
+    ended.extend(timeline.map(|timeline| ReplacedCluster { cluster, revision: timeline.revision }));
     Some(ended)
 }
 

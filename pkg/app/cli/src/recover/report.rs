@@ -6,7 +6,7 @@ use apimachinery::time::format;
 use async_trait::async_trait;
 use client::{Cached as _, Client};
 use jiff::Timestamp;
-use offsite::lines::BackupLine;
+use offsite::timelines::BackupTimeline;
 use recovery::facts::states::describe_time;
 use recovery::plan::changes::{ChangeHistory, ChangeKind};
 use recovery::plan::data::{DataPlan, DataWish};
@@ -184,11 +184,16 @@ pub fn print_changes(history: &ChangeHistory, flags: &str) {
     }
 }
 
-pub fn print_clusters(all: &[&BackupLine], own: u64, flags: &str) {
-    let row = |line: &&BackupLine| {
-        let effect = if line.id.0 == own { "keeps this cluster" } else { "replaces this cluster" };
-        let servers = Vec::from_iter(line.nodes.iter().map(String::as_str)).join(",");
-        [servers, format(line.last_write()), effect.to_owned(), format!("coracle recover --version {}{flags}", line.id)]
+pub fn print_clusters(all: &[&BackupTimeline], own: u64, flags: &str) {
+    let row = |timeline: &&BackupTimeline| {
+        let effect = if timeline.id.0 == own { "keeps this cluster" } else { "replaces this cluster" };
+        let servers = Vec::from_iter(timeline.nodes.iter().map(String::as_str)).join(",");
+        [
+            servers,
+            format(timeline.last_write()),
+            effect.to_owned(),
+            format!("coracle recover --version {}{flags}", timeline.id),
+        ]
     };
     print_table(["SERVERS", "LAST WRITE", "EFFECT", "COMMAND"], all.iter().map(row));
 }

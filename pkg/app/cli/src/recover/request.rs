@@ -19,7 +19,7 @@ use config::offsite::{RestorePoint, read_recovery_key};
 use config::recover::RecoverOptions;
 use import::ClusterApi;
 use jiff::Timestamp;
-use offsite::lines::LineId;
+use offsite::timelines::TimelineId;
 use recovery::facts::states::{self, SavedState};
 use recovery::plan::objects::{ObjectName, shell_word};
 use recovery::{RecoveryContext, RunningCluster};
@@ -90,7 +90,7 @@ impl RecoveryRequest {
             snapshots: snapshot_directory(&options.places.data_dir, options.places.snapshot_dir.as_deref()),
             bucket: open_bucket(&options.source.bucket)?,
             key: options.source.recovery_key.as_deref().map(read_recovery_key).transpose()?,
-            line: options.source.line,
+            timeline: options.source.line,
             secret_key_file: options.secrets_encryption_key_file.clone(),
             machine_is_off: options.machine_is_off,
             observer: Box::new(TerminalObserver),
@@ -116,9 +116,9 @@ impl RecoveryRequest {
         let parts = [
             source.file.as_ref().map(|file| file.display().to_string()),
             self.time().map(|time| format!("--to {time}")),
-            source
-                .line
-                .map(|line| format!("--{} {line}", if self.options.version.is_some() { "version" } else { "line" })),
+            source.line.map(|timeline| {
+                format!("--{} {timeline}", if self.options.version.is_some() { "version" } else { "line" })
+            }),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join(" ")
     }
@@ -129,7 +129,9 @@ impl RecoveryRequest {
 
     /// Whether the command only chooses this cluster among those of the bucket.
     pub fn chooses(&self, cluster: u64) -> bool {
-        self.options.version.is_some() && self.options.source.to.is_none() && self.context.line == Some(LineId(cluster))
+        self.options.version.is_some()
+            && self.options.source.to.is_none()
+            && self.context.timeline == Some(TimelineId(cluster))
     }
 
     /// The end of a printed command that needs the same key as this one.

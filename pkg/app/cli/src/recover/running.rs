@@ -4,7 +4,7 @@ use anyhow::{Context as _, anyhow, bail};
 use backup_coverage::unfinished::way_out;
 use config::volumes::BackupPlaceOptions;
 use jiff::Timestamp;
-use offsite::lines::LineId;
+use offsite::timelines::TimelineId;
 use recovery::facts::states::SavedState;
 use recovery::facts::{history, objects, volumes};
 use recovery::plan::changes::{ChangeHistory, ChangeScope};
@@ -226,8 +226,8 @@ async fn name_other_clusters(
 ) -> anyhow::Result<()> {
     let Some(bucket) = &request.context.bucket else { return Ok(()) };
     let survey = bucket.survey().await?;
-    let current = survey.lines.current();
-    if current.iter().all(|line| line.id.0 == running.id) {
+    let current = survey.timelines.current();
+    if current.iter().all(|timeline| timeline.id.0 == running.id) {
         return Ok(());
     }
 
@@ -249,7 +249,7 @@ pub async fn keep(request: &RecoveryRequest, running: &RunningCluster) -> anyhow
         "This cluster stays as it is, and recoveries take its backups. Those of the other clusters stay in the bucket."
     );
     if request.confirm()? {
-        bucket.choose(LineId(running.id)).await?;
+        bucket.choose(TimelineId(running.id)).await?;
         println!("The choice is stored.");
     }
     Ok(())

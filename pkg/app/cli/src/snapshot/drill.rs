@@ -10,8 +10,8 @@ use component_base::task::spawn_blocking;
 use config::offsite::RestorePoint;
 use config::snapshots::{DrillOptions, ListFormat};
 use host::service;
-use offsite::lines::LineId;
 use offsite::moment::DamageReport;
+use offsite::timelines::TimelineId;
 use recovery::facts::states;
 use serde::Serialize;
 use volume_relay::BackupPlace;
@@ -31,7 +31,8 @@ struct DrillReport {
     revision: u64,
     time: Option<String>,
     objects: usize,
-    line: Option<LineId>,
+    #[serde(rename = "line")]
+    timeline: Option<TimelineId>,
     problems: Vec<String>,
     /// Damage that makes no difference to this restore.
     notes: Vec<String>,
@@ -102,7 +103,7 @@ async fn restore_and_check(
     }
     let kept = options.keep.clone();
     let work = move || {
-        let objects = backup::lineage::count_objects(&archive.state);
+        let objects = backup::timeline::count_objects(&archive.state);
         // The restored rehearsal has no Nodes.
         let workloads = crate::coverage::objects_in(&archive.state, &keys);
         let restore = |directory: &Path| backup::drill::restore_and_open((&path, archive), replaces, directory, now);
@@ -120,7 +121,7 @@ async fn restore_and_check(
     report.revision = header.revision;
     report.time = Some(format_time(header.created));
     report.objects = objects;
-    report.line = header.cluster.map(LineId);
+    report.timeline = header.cluster.map(TimelineId);
     report.state = described;
     if let Some(first) = unreadable.first() {
         bail!(

@@ -30,7 +30,7 @@ pub async fn note_backups(
             snapshots,
             bucket: open_bucket(&source.bucket)?,
             key: source.recovery_key.as_deref().map(read_recovery_key).transpose()?,
-            line: source.line,
+            timeline: source.line,
             secret_key_file,
             machine_is_off: false,
             observer,

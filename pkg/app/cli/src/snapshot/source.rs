@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use backup::lineage::ReplacedCluster;
+use backup::timeline::ReplacedCluster;
 use backup::{Archive, restore};
 use component_base::proxy::ProxySettings;
 use config::offsite::{BucketOptions, RestorePoint, SourceOptions};
@@ -41,7 +41,7 @@ pub struct SnapshotSource {
     /// Its location, for messages.
     pub path: PathBuf,
     pub archive: Archive,
-    /// The lines in the bucket from which a restore takes over. `None` leaves it to the restored server to look.
+    /// The timelines in the bucket from which a restore takes over. `None` leaves it to the restored server to look.
     pub replaces: Option<Vec<ReplacedCluster>>,
 }
 
@@ -85,7 +85,7 @@ async fn read_moment(source: &SourceOptions, findings: &mut DamageReport) -> any
         bar.set_length(all as u64);
         bar.set_position(done as u64);
     };
-    let wanted = RestoreTarget { time: source.to.and_then(|RestorePoint(time)| time), line: source.line };
+    let wanted = RestoreTarget { time: source.to.and_then(|RestorePoint(time)| time), timeline: source.line };
     let fetched = moment::fetch(&bucket, &source.recovery_key()?, wanted, findings, progress).await;
     bar.finish_and_clear();
     let FetchedArchive { archive, replaces } = fetched?;

@@ -12,7 +12,7 @@ use serde_json::Value;
 use volume_api::catalogue::BackupOrigin;
 use volume_api::files::{FileError, RepositoryName};
 use volume_api::keys;
-use volume_api::lines::ClusterLine;
+use volume_api::timelines::TimelineLabel;
 use volume_api::volume::LocalVolume;
 use volume_copy::{StoredCopy, VolumeRepository};
 use volume_relay::{BackupPlace, BackupShelf, ShelfContents};
@@ -84,8 +84,10 @@ impl VolumeDrill {
 
         names.retain(|name| bound.iter().any(|volume| volume.claim == name.claim));
         let secret = if names.is_empty() { Secret::default() } else { self.passwords(place, source, notes).await? };
-        let shelf =
-            BackupShelf { place: place.clone(), lineage: ClusterLine::restored_from(header.cluster, &header.earlier) };
+        let shelf = BackupShelf {
+            place: place.clone(),
+            timeline: TimelineLabel::restored_from(header.cluster, &header.earlier),
+        };
         let mut contents = shelf.contents(&names, &secret).await?;
         notes.append(&mut contents.warnings);
 

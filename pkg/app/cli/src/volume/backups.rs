@@ -18,7 +18,7 @@ use serde_json::json;
 use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::files::RepositoryName;
 use volume_api::keys;
-use volume_api::lines::{BackupLabel, ClusterLine};
+use volume_api::timelines::{BackupLabel, TimelineLabel};
 use volume_copy::{LockMode, RepositoryLock};
 use volume_relay::{BackupPlace, BackupShelf, ShelvedBackup};
 
@@ -31,7 +31,7 @@ pub struct BackupCatalogue {
     pub repositories: Vec<RepositoryName>,
     /// Says where the backups are, if this machine cannot read them.
     pub elsewhere: Option<String>,
-    lineage: ClusterLine,
+    timeline: TimelineLabel,
     secret: Secret,
     is_rehearsal: bool,
 }
@@ -84,14 +84,14 @@ impl BackupCatalogue {
         }
 
         let info = raw::get(client, admin_api::paths::CONFIG_PATH).await.map_err(explain)?;
-        let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.lineage;
-        let lineage = ClusterLine::new(known.cluster, &known.earlier);
+        let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.timeline;
+        let timeline = TimelineLabel::new(known.cluster, &known.earlier);
         let elsewhere = if repositories.is_empty() { elsewhere(client, &place, &options.data_dir).await } else { None };
-        Ok(Self { place, repositories, elsewhere, lineage, secret, is_rehearsal: bucket.is_read_only })
+        Ok(Self { place, repositories, elsewhere, timeline, secret, is_rehearsal: bucket.is_read_only })
     }
 
     fn shelf(&self) -> BackupShelf {
-        BackupShelf { place: self.place.clone(), lineage: self.lineage.clone() }
+        BackupShelf { place: self.place.clone(), timeline: self.timeline.clone() }
     }
 
     pub async fn listing(&self, claims: &[ObjectKey]) -> anyhow::Result<BackupListing> {
@@ -130,7 +130,7 @@ impl BackupCatalogue {
         json!({"namespace": *name.claim.namespace, "claim": *name.claim.name, "volume": name.volume,
                "repository": self.place.location(&name.to_string()), "id": copy.id, "time": copy.backup.time,
                "method": copy.method, "files": copy.files, "bytes": copy.bytes, "kind": kind(backup),
-               "state": state(backup), "line": label.map(|it| &it.line.id), "epoch": label.map(|it| it.epoch)})
+               "state": state(backup), "line": label.map(|it| &it.timeline.id), "epoch": label.map(|it| it.epoch)})
     }
 
     /// A volume that was bound to another claim has a repository for each.
@@ -165,8 +165,8 @@ impl BackupCatalogue {
         let mut backups = self.shelf().contents(&names, &self.secret).await?.backups;
         backups.retain(|backup| id.is_none_or(|id| backup.copy.id == id));
 
-        let lines = self.shelf().lines().await?;
-        if let Some(other) = backups.iter().find(|backup| !lines.lets_person_delete(&backup.copy.backup)) {
+        let timelines = self.shelf().timelines().await?;
+        if let Some(other) = backups.iter().find(|backup| !timelines.lets_person_delete(&backup.copy.backup)) {
             bail!(
                 "the backup {} belongs to another copy of this cluster that still counts; see `coracle status`",
                 other.copy.id

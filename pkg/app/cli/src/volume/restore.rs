@@ -256,7 +256,7 @@ mod tests {
             time: Timestamp::from_second(hour * 3600).unwrap(),
             id: String::new(),
             bytes: 0,
-            line: None,
+            timeline: None,
             origin: BackupOrigin::Own,
             is_damaged: false,
             description: serde_json::from_value(description).unwrap(),

@@ -83,7 +83,8 @@ impl ClusterInfo {
 pub struct ClusterInfoResponse {
     #[serde(flatten)]
     pub cluster: ClusterInfo,
-    pub lineage: ClusterLineage,
+    #[serde(rename = "lineage")]
+    pub timeline: ClusterTimeline,
     /// The number of voting servers. Servers without permits do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<usize>,
@@ -94,7 +95,7 @@ pub struct ClusterInfoResponse {
 
 /// Identifies the cluster to servers that may belong to another one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterLineage {
+pub struct ClusterTimeline {
     pub cluster: Option<u64>,
     /// The ids that the cluster had before it was restored or reset.
     pub earlier: Vec<u64>,
@@ -150,14 +151,14 @@ mod tests {
 
     #[test]
     fn older_agents_can_read_what_servers_say() {
-        let lineage = ClusterLineage { cluster: Some(u64::MAX), earlier: vec![1], members: vec![2] };
-        let response = ClusterInfoResponse { cluster: info(5), lineage, voters: None, has_applications: None };
+        let timeline = ClusterTimeline { cluster: Some(u64::MAX), earlier: vec![1], members: vec![2] };
+        let response = ClusterInfoResponse { cluster: info(5), timeline, voters: None, has_applications: None };
         let response = serde_json::to_value(response).expect("JSON");
         let mut expected = serde_json::to_value(info(5)).expect("JSON");
         expected["lineage"] = json!({ "cluster": u64::MAX, "earlier": [1], "members": [2] });
         assert_eq!(response, expected);
         let read: ClusterInfoResponse = serde_json::from_value(response).expect("read back");
-        assert_eq!((read.lineage.cluster, read.cluster.time), (Some(u64::MAX), 5));
+        assert_eq!((read.timeline.cluster, read.cluster.time), (Some(u64::MAX), 5));
     }
 
     #[test]

@@ -11,7 +11,7 @@ pub mod settings;
 pub mod version_skew;
 
 pub use messages::{
-    ClusterInfo, ClusterInfoResponse, ClusterLineage, ClusterRanges, KeysRequest, MemberRequest, SharedKeys,
+    ClusterInfo, ClusterInfoResponse, ClusterRanges, ClusterTimeline, KeysRequest, MemberRequest, SharedKeys,
 };
 pub use settings::SharedSettings;
 

@@ -12,7 +12,7 @@ use failover::suspicion::{is_lost, is_server};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
-use offsite::lines::LineId;
+use offsite::timelines::TimelineId;
 use serde_json::json;
 use succession::{SECRET, SuccessorNotice};
 use volume_api::inventory::{self, InventoryError, InventoryRequest};
@@ -130,7 +130,7 @@ enum NodePresence {
 
 async fn presence(running: &RunningCluster, name: &str) -> NodePresence {
     let follows = match inventory::read(&running.client, name, &InventoryRequest::default()).await {
-        Ok(report) => report.cluster == Some(LineId(running.id).to_string()),
+        Ok(report) => report.cluster == Some(TimelineId(running.id).to_string()),
         Err(InventoryError::Unsupported) => true,
         Err(_) => return NodePresence::Silent,
     };

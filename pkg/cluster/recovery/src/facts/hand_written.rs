@@ -8,7 +8,7 @@ use serde_json::Value;
 use volume_api::catalogue::BackupListing;
 use volume_api::copy_rules::wants_backups;
 use volume_api::keys;
-use volume_api::lines::ClusterLine;
+use volume_api::timelines::TimelineLabel;
 use volume_api::volume::LocalVolume;
 use volume_plan::hand_written::{candidate, with_later_backups};
 use volume_plan::objects::volume_name;
@@ -58,8 +58,8 @@ pub async fn note_in_state(context: &RecoveryContext, archive: &mut Archive) -> 
 
     let secrets: Vec<Secret> = objects(archive, &secret_keys, "secrets")?;
     let secret = secrets.into_iter().find(|it| (it.namespace(), it.name()) == (keys::NAMESPACE, keys::SECRET));
-    let lineage = ClusterLine::restored_from(archive.header.cluster, &archive.header.earlier);
-    let listing = list(context, lineage, secret, &Vec::from_iter(claims.iter().map(ObjectKey::of))).await?;
+    let timeline = TimelineLabel::restored_from(archive.header.cluster, &archive.header.earlier);
+    let listing = list(context, timeline, secret, &Vec::from_iter(claims.iter().map(ObjectKey::of))).await?;
     for mut object in saved {
         if note(&mut object, &listing)? {
             archive.state = export::with_object(&archive.state, VOLUMES, &object);

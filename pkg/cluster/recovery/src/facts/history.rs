@@ -8,7 +8,7 @@ use backup::{Archive, restore};
 use jiff::Timestamp;
 use offsite::Bucket;
 use offsite::history::{HistoryBudget, HistoryReader};
-use offsite::lines::LineId;
+use offsite::timelines::TimelineId;
 
 use super::objects::{self, StateReader};
 use super::states::{self, LocalSnapshot};
@@ -40,7 +40,7 @@ pub async fn read(
             Some(namespace.clone())
         }
     };
-    let mut local = if context.line.is_none() { states::local_snapshots(context)? } else { Vec::new() };
+    let mut local = if context.timeline.is_none() { states::local_snapshots(context)? } else { Vec::new() };
     local.retain(|snapshot| snapshot.header.revision <= end);
     local.truncate(budget.snapshots);
     // A wrong clock must not hide the snapshots after it.
@@ -51,14 +51,14 @@ pub async fn read(
     if let (Some(bucket), Some(key)) = (&context.bucket, &context.key) {
         wait_for_log(context, bucket, running.id, end).await?;
         let survey = bucket.survey_with(Some(key)).await?;
-        let line = context.line.unwrap_or(LineId(running.id));
+        let timeline = context.timeline.unwrap_or(TimelineId(running.id));
         let mut outcome = Ok(());
         let mut visit = |archive: &Archive, changes: Option<&[KeyChange]>| {
-            if outcome.is_ok() && (archive.header.revision <= end || context.line.is_some()) {
+            if outcome.is_ok() && (archive.header.revision <= end || context.timeline.is_some()) {
                 outcome = feed.add_local(archive.header.revision).and_then(|()| feed.add(archive, changes));
             }
         };
-        for damage in (HistoryReader { bucket, key, survey: &survey, line, budget }).read(&mut visit).await? {
+        for damage in (HistoryReader { bucket, key, survey: &survey, timeline, budget }).read(&mut visit).await? {
             context.observer.warn(&damage.to_string());
         }
         outcome?;
@@ -80,9 +80,10 @@ async fn wait_for_log(
 ) -> Result<(), RecoveryError> {
     let is_behind = async || {
         let survey = bucket.survey().await?;
-        let line = survey.lines.all().iter().find(|line| line.id.0 == cluster && line.revision < revision);
-        let is_written =
-            line.is_some_and(|line| Timestamp::now().duration_since(line.last_write()).as_secs() < SILENCE_MAX);
+        let timeline =
+            survey.timelines.all().iter().find(|timeline| timeline.id.0 == cluster && timeline.revision < revision);
+        let is_written = timeline
+            .is_some_and(|timeline| Timestamp::now().duration_since(timeline.last_write()).as_secs() < SILENCE_MAX);
         Ok::<_, RecoveryError>(is_written && survey.has_log(cluster))
     };
 

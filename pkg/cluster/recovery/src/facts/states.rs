@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use apimachinery::meta::ObjectExt as _;
 use backup::{Archive, SnapshotHeader, directory, restore};
 use jiff::{SignedDuration, Timestamp};
-use offsite::lines::LineId;
 use offsite::search::StateSearch;
+use offsite::timelines::TimelineId;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -102,14 +102,14 @@ struct WantedState<'a> {
 /// The bucket counts only with the recovery key.
 async fn newest(context: &RecoveryContext, wanted: WantedState<'_>) -> Result<Option<SavedState>, RecoveryError> {
     let WantedState { cluster, follows_log, since, matches } = wanted;
-    let local = if context.line.is_none() { newest_local(context, since, matches)? } else { None };
+    let local = if context.timeline.is_none() { newest_local(context, since, matches)? } else { None };
     let (Some(bucket), Some(key)) = (&context.bucket, &context.key) else { return Ok(local) };
 
     let survey = bucket.survey_with(Some(key)).await?;
-    let own_line = survey.lines.all().iter().map(|line| line.id).find(|id| *id == LineId(cluster));
+    let own_timeline = survey.timelines.all().iter().map(|timeline| timeline.id).find(|id| *id == TimelineId(cluster));
     let since = local.as_ref().map_or(since, |found| found.archive.header.created);
-    let line = context.line.or(own_line);
-    let search = StateSearch { bucket, key, survey: &survey, line, follows_log, since, is_wanted: matches };
+    let timeline = context.timeline.or(own_timeline);
+    let search = StateSearch { bucket, key, survey: &survey, timeline, follows_log, since, is_wanted: matches };
     let mut problems = Vec::new();
     let remote = search.newest(&mut problems).await?;
     for problem in problems {

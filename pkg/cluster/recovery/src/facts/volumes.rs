@@ -13,7 +13,7 @@ use kube::api::ListParams;
 use volume_api::catalogue::BackupListing;
 use volume_api::files::RepositoryName;
 use volume_api::keys;
-use volume_api::lines::ClusterLine;
+use volume_api::timelines::TimelineLabel;
 use volume_api::volume::{LocalVolume, OPERATION};
 use volume_api::volume_operation::{OperationAction, VolumeOperation};
 use volume_plan::{ClusterFacts, NodeFacts, NodeReport, observe};
@@ -49,9 +49,9 @@ pub async fn plan_state(
 
     let secrets: Vec<Secret> = objects(archive, secret_keys, "secrets")?;
     let secret = secrets.into_iter().find(|it| (it.namespace(), it.name()) == (keys::NAMESPACE, keys::SECRET));
-    let lineage = ClusterLine::restored_from(archive.header.cluster, &archive.header.earlier);
+    let timeline = TimelineLabel::restored_from(archive.header.cluster, &archive.header.earlier);
     let known = facts.claims.iter().map(ObjectKey::of).chain(facts.volumes.iter().map(|volume| volume.claim.clone()));
-    facts.backups = list(context, lineage, secret, &Vec::from_iter(known)).await?;
+    facts.backups = list(context, timeline, secret, &Vec::from_iter(known)).await?;
 
     let mut claims = local_claims(&facts, moment);
     claims.retain(|claim| facts.volume_of(&claim.key).is_none_or(|volume| !facts.is_ephemeral(volume)));
@@ -192,9 +192,9 @@ pub(super) async fn backups(
 ) -> Result<BackupListing, RecoveryError> {
     let secret = key_secrets(&running.client).get_opt(keys::SECRET).await?;
     let info = raw::get(&running.client, CONFIG_PATH).await?;
-    let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.lineage;
+    let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.timeline;
     let Some(server) = other_home(context, running, secret.as_ref()).await else {
-        return list(context, ClusterLine::new(known.cluster, &known.earlier), secret, claims).await;
+        return list(context, TimelineLabel::new(known.cluster, &known.earlier), secret, claims).await;
     };
 
     // An empty listing would give the claims empty volumes.
@@ -217,7 +217,7 @@ async fn other_home(context: &RecoveryContext, running: &RunningCluster, secret:
 
 pub(super) async fn list(
     context: &RecoveryContext,
-    lineage: ClusterLine,
+    timeline: TimelineLabel,
     secret: Option<Secret>,
     claims: &[ObjectKey],
 ) -> Result<BackupListing, RecoveryError> {
@@ -225,7 +225,7 @@ pub(super) async fn list(
         return Ok(BackupListing::default());
     }
 
-    let shelf = BackupShelf { place: context.backup_place(), lineage };
+    let shelf = BackupShelf { place: context.backup_place(), timeline };
     let (secret, warnings) = match &context.key {
         Some(key) => shelf.place.unlock(secret.unwrap_or_default(), key).await?,
         None => (secret.unwrap_or_default(), Vec::new()),

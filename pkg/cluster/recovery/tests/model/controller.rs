@@ -39,7 +39,7 @@ impl World {
         ClusterFacts {
             misfits: CLAIMS.map(|name| (ObjectKey::new(NAMESPACE, name), misfits.clone())).into(),
             now: self.leader_clock(),
-            cluster: store.line.id.clone(),
+            cluster: store.timeline.id.clone(),
             is_starting: self.now < self.controller_started + Duration::from_secs(60),
             nodes: self.machines.keys().map(|name| (name.clone(), self.node_facts(name))).collect(),
             volumes: store.volumes.clone(),

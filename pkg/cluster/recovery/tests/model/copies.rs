@@ -8,10 +8,10 @@ use volume_api::catalogue::{BackupEntry, BackupListing, BackupOrigin};
 use volume_api::copy_rules::{CopyObstacle, wants_backups};
 use volume_api::counter::CopyCounter;
 use volume_api::files::RepositoryName;
-use volume_api::lines::{BackupLabel, DatedBackup};
 use volume_api::record::{BackupDescription, Beginning, CompleteCopy};
 use volume_api::retention::Retention;
 use volume_api::stamp::DataStamp;
+use volume_api::timelines::{BackupLabel, DatedBackup};
 use volume_api::volume::LocalVolume;
 use volume_plan::{ClusterFacts, last_backup, upkeep};
 
@@ -27,7 +27,7 @@ impl World {
         let mut listing = BackupListing::default();
         for claim in CLAIMS {
             let backups: Vec<_> = self.backups.iter().filter(|it| it.entry.repository.claim.name == claim).collect();
-            let origins = self.lines().origins(&backups.iter().map(|it| it.dated.clone()).collect::<Vec<_>>());
+            let origins = self.timelines().origins(&backups.iter().map(|it| it.dated.clone()).collect::<Vec<_>>());
             for (backup, origin) in backups.into_iter().zip(origins) {
                 listing.entries.push(BackupEntry {
                     origin,
@@ -48,7 +48,7 @@ impl World {
     fn ready_group(&mut self) -> Option<(Vec<LocalVolume>, Vec<Writes>)> {
         let mut volumes = self.bound()?;
         volumes.retain(|it| {
-            CopyObstacle::of(it, &self.store.line.id).is_none() && it.record.beginning != Beginning::Unchecked
+            CopyObstacle::of(it, &self.store.timeline.id).is_none() && it.record.beginning != Beginning::Unchecked
         });
         let node = volumes.first().map(|volume| volume.node.clone()).filter(|node| self.answers(node))?;
         volumes.retain(|volume| volume.node == node);
@@ -90,7 +90,7 @@ impl World {
         let mut points = Vec::new();
         let counter = (self.bug != Some(PlantedBug::OrdersByTime)).then(|| self.count_backup(volumes));
         let label = BackupLabel {
-            line: self.store.line.clone(),
+            timeline: self.store.timeline.clone(),
             epoch: 0,
             counter,
             is_requested: self.random.random_bool(0.15),
@@ -123,8 +123,11 @@ impl World {
     }
 
     fn count_backup(&mut self, volumes: &[LocalVolume]) -> CopyCounter {
-        let mut facts =
-            ClusterFacts { now: self.leader_clock(), cluster: self.store.line.id.clone(), ..ClusterFacts::default() };
+        let mut facts = ClusterFacts {
+            now: self.leader_clock(),
+            cluster: self.store.timeline.id.clone(),
+            ..ClusterFacts::default()
+        };
         if volumes.iter().any(|volume| upkeep::needs_recount(&facts.cluster, volume)) {
             facts.backups = self.listing();
         }
@@ -148,7 +151,7 @@ impl World {
                 && !self.is_bucket_busy
                 && !is_refused
                 && machine.is_some_and(|machine| !machine.is_full)
-                && CopyObstacle::of(&volume, &self.store.line.id).is_none();
+                && CopyObstacle::of(&volume, &self.store.timeline.id).is_none();
 
             if !last_backup::is_needed(&volume, Some("bucket"), machine.is_some()) || is_possible && data.is_empty() {
                 self.change_volume(&volume.name, |it| it.record.backup.is_expected = false);
@@ -189,7 +192,7 @@ impl World {
             id: format!("{:08x}", self.next_id()),
             time: dated.time,
             bytes: 0,
-            line: dated.line().cloned(),
+            timeline: dated.timeline().cloned(),
             origin: BackupOrigin::Own,
             is_damaged: false,
             description,
@@ -203,7 +206,7 @@ impl World {
             dated.push(backup.dated.clone());
         }
 
-        let expired = Retention::Newest(2).expired(&self.lines(), &dated, own);
+        let expired = Retention::Newest(2).expired(&self.timelines(), &dated, own);
         self.backups.retain(|backup| backup.entry.repository != *repository || !expired.contains(&&backup.dated));
     }
 

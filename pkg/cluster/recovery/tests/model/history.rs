@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use rand::Rng as _;
 use rand::seq::{IndexedMutRandom as _, IndexedRandom as _};
-use volume_api::lines::ClusterLine;
 use volume_api::record::DataFault;
+use volume_api::timelines::TimelineLabel;
 use volume_api::volume_operation::{OperationAction, OperationSpec, VolumeOperation};
 use volume_plan::Effect;
 
@@ -177,9 +177,9 @@ impl World {
 
     pub fn restore_store(&mut self, snapshot: &Store) {
         self.pass(1);
-        let earlier = [std::slice::from_ref(&snapshot.line.id), &snapshot.line.earlier].concat();
-        let line = ClusterLine { id: format!("c{}", self.next_id()), earlier, began: Some(self.leader_clock()) };
-        self.store = Store { line, ..snapshot.clone() };
+        let earlier = [std::slice::from_ref(&snapshot.timeline.id), &snapshot.timeline.earlier].concat();
+        let timeline = TimelineLabel { id: format!("c{}", self.next_id()), earlier, began: Some(self.leader_clock()) };
+        self.store = Store { timeline, ..snapshot.clone() };
         self.store.lost.retain(|node| self.machines.get(node).is_some_and(|machine| machine.is_off));
         self.controller_started = self.now;
     }
@@ -206,7 +206,7 @@ impl World {
         for _ in 0..3 {
             spare.back_up(0.0);
         }
-        self.branches.insert(spare.store.line.id);
+        self.branches.insert(spare.store.timeline.id);
         self.ever_saved = spare.ever_saved;
         (self.backups, self.now, self.counter) = (spare.backups, spare.now, spare.counter);
     }

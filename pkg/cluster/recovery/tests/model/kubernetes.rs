@@ -95,7 +95,7 @@ impl World {
         volume.record.beginning =
             if self.class.restores_on_create { Beginning::AwaitsRestore } else { Beginning::Unchecked };
         if !self.class.restores_on_create && self.machine(node).live(&name).is_none() {
-            let version = DataVersion::after([], &self.store.line.id, 0);
+            let version = DataVersion::after([], &self.store.timeline.id, 0);
             self.machine(node).create(&volume.location(), Some(volume.stamp(version.clone())), Vec::new());
             volume.record.version = Some(version);
         }
@@ -160,7 +160,7 @@ impl World {
         match self.bug {
             Some(PlantedBug::MountsAnything) => held.is_some(),
             _ if !is_compared && !self.is_bucket_busy => false,
-            _ => check_new_mount(volume, held.as_ref(), &volume.node, Some(&self.store.line.id)).is_ok(),
+            _ => check_new_mount(volume, held.as_ref(), &volume.node, Some(&self.store.timeline.id)).is_ok(),
         }
     }
 

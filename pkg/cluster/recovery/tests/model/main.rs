@@ -1,5 +1,5 @@
 //! Plays seeded histories of one application with two claims against the real plans, the real mount gate, and the real rules for
-//! lines and retention. The store, the clocks, the disks, the jobs and the bucket are simulated. [`rules`] judges.
+//! timelines and retention. The store, the clocks, the disks, the jobs and the bucket are simulated. [`rules`] judges.
 //!
 //! `SEED=1-10000` chooses the seeds, and `MODEL_TRACE=1` prints each step.
 

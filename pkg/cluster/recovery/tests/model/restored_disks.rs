@@ -63,7 +63,7 @@ impl World {
         }
 
         // A store from before a restore of a snapshot is another cluster, which the servers deal with.
-        if with_store && images.store.line.id == self.store.line.id {
+        if with_store && images.store.timeline.id == self.store.timeline.id {
             let is_kept = |now: &LocalVolume| {
                 images
                     .store
@@ -93,7 +93,7 @@ impl World {
             return false;
         };
         let backups = self.backups.iter().filter(|it| {
-            let is_own = it.dated.line().is_some_and(|line| line.id == self.store.line.id);
+            let is_own = it.dated.timeline().is_some_and(|timeline| timeline.id == self.store.timeline.id);
             is_backup && is_own && it.entry.repository == volume.repository() && !it.dated.is_damaged
         });
         let points = backups.filter_map(|it| it.entry.description.point.as_ref());
@@ -157,7 +157,9 @@ impl World {
             .filter(|it| it.location.volume == volume.name && matches!(it.role, DataRole::Copy { .. }));
         // A cluster that is no ancestor of this one may have been a rehearsal.
         let mut listing = self.listing();
-        listing.entries.retain(|it| it.line.as_ref().is_some_and(|line| self.store.line.includes(&line.id)));
+        listing
+            .entries
+            .retain(|it| it.timeline.as_ref().is_some_and(|timeline| self.store.timeline.includes(&timeline.id)));
         let mut backups = listing.entries.iter().filter(|it| {
             it.repository == volume.repository() && it.origin == BackupOrigin::Own && !self.is_bucket_busy
         });

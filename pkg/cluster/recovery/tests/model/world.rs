@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use volume_api::catalogue::BackupEntry;
-use volume_api::lines::{ClusterLine, DatedBackup, LineView};
 use volume_api::stamp::DataVersion;
+use volume_api::timelines::{DatedBackup, TimelineLabel, TimelineView};
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::VolumeOperation;
 use volume_plan::PodFacts;
@@ -54,7 +54,7 @@ pub enum PlantedBug {
 /// The contents of a snapshot.
 #[derive(Clone, Default)]
 pub struct Store {
-    pub line: ClusterLine,
+    pub timeline: TimelineLabel,
     pub volumes: Vec<LocalVolume>,
     pub claims: Vec<PersistentVolumeClaim>,
     pub operations: Vec<VolumeOperation>,
@@ -110,7 +110,7 @@ pub struct World {
     pub is_bucket_busy: bool,
     /// The recovery key that the administrator keeps.
     pub key: u64,
-    /// The lines of spare machines.
+    /// The timelines of spare machines.
     pub branches: BTreeSet<String>,
     /// By volume: the data that the application last saw, and its version.
     pub latest: BTreeMap<String, (Writes, DataVersion)>,
@@ -140,7 +140,10 @@ impl World {
             class,
             now,
             counter: 0,
-            store: Store { line: ClusterLine { id: "c0".into(), ..ClusterLine::default() }, ..Store::default() },
+            store: Store {
+                timeline: TimelineLabel { id: "c0".into(), ..TimelineLabel::default() },
+                ..Store::default()
+            },
             controller_started: now,
             snapshots: Vec::new(),
             machines: NODES.map(|name| (name.to_owned(), Machine::default())).into(),
@@ -206,9 +209,14 @@ impl World {
         self.machines.get(node).is_some_and(|machine| !machine.is_off) && !self.store.lost.contains(node)
     }
 
-    pub fn lines(&self) -> LineView {
-        let own = self.store.line.clone();
-        LineView { current: [own.id.clone()].into(), own, branches: self.branches.clone(), ..LineView::default() }
+    pub fn timelines(&self) -> TimelineView {
+        let own = self.store.timeline.clone();
+        TimelineView {
+            current: [own.id.clone()].into(),
+            own,
+            branches: self.branches.clone(),
+            ..TimelineView::default()
+        }
     }
 
     /// The volumes of both claims, if both are bound.

@@ -87,7 +87,7 @@ fn recorded_backup(facts: &ClusterFacts, volume: &LocalVolume) -> Option<BackupE
         id: last.file.clone(),
         time: last.time,
         bytes: last.bytes,
-        line: None,
+        timeline: None,
         origin: BackupOrigin::Own,
         is_damaged: false,
         description,

@@ -49,7 +49,7 @@ pub struct SnapshotHeader {
     pub earlier: Vec<u64>,
     /// The restore or reset with which the cluster began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start: Option<crate::start::LineageStart>,
+    pub start: Option<crate::start::TimelineStart>,
     /// The settings that all servers of the cluster share, by flag.
     pub settings: BTreeMap<String, String>,
 }

@@ -85,7 +85,7 @@ async fn a_snapshot_can_be_restored_twice() {
     let node = started(&data).await;
     let wanted = ["/default/kube-scheduler", "/kube-system/somebody-else"].map(|lease| format!("{LEASES}{lease}"));
     assert_eq!(keys(&node.store().snapshot())[1..3], wanted);
-    assert_eq!(lineage::count_objects(&node.store().snapshot()), 3, "stale Leases are gone");
+    assert_eq!(timeline::count_objects(&node.store().snapshot()), 3, "stale Leases are gone");
     let in_use = site.restore("data", NOW).unwrap_err().to_string();
     assert!(in_use.contains("in use by process"), "{in_use}");
     node.shutdown().await;
@@ -178,7 +178,7 @@ async fn a_reset_server_keeps_its_data() {
     let aside = revived.aside.unwrap().path;
     assert_eq!(offline::owner(&aside).unwrap().map(|owner| owner.cluster), Some(first.owner.cluster));
     let node = started(&data).await;
-    assert_eq!(lineage::count_objects(&node.store().snapshot()), first.objects);
+    assert_eq!(timeline::count_objects(&node.store().snapshot()), first.objects);
     node.shutdown().await;
 }
 

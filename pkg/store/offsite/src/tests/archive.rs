@@ -1,4 +1,4 @@
-//! The log archive of one line.
+//! The log archive of one timeline.
 
 use super::*;
 use crate::segments::LogSegment;

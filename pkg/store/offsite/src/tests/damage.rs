@@ -59,7 +59,7 @@ async fn a_damaged_segment_fails_a_restore_and_leads_to_a_new_base() {
         world.harm(&segment, harm).await;
         let Err(Error::Incomplete { why, last }) = world.latest().await else { panic!("{harm:?} is not noticed") };
         assert!(why.contains(&segment) && world.problems().await.contains(&segment), "{harm:?}: {why}");
-        let found = world.fetch(RestoreTarget { time: Some(last), line: None }).await.0.unwrap();
+        let found = world.fetch(RestoreTarget { time: Some(last), timeline: None }).await.0.unwrap();
         assert_eq!(found.archive.state.len(), at, "{harm:?}");
         world.heal(Some(HOUR)).await;
     }

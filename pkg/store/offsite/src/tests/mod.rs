@@ -155,9 +155,12 @@ impl World {
         .await;
     }
 
-    /// Whether this server's line gives its present state.
+    /// Whether this server's timeline gives its present state.
     async fn is_in_bucket(&self) -> bool {
-        let found = self.fetch(RestoreTarget { time: None, line: Some(crate::lines::LineId(self.cluster())) }).await.0;
+        let found = self
+            .fetch(RestoreTarget { time: None, timeline: Some(crate::timelines::TimelineId(self.cluster())) })
+            .await
+            .0;
         found.is_ok_and(|found| found.archive.state.digest() == self.keeper.storage().state().digest())
     }
 

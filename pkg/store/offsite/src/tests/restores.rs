@@ -1,7 +1,7 @@
-//! Several lines in one bucket.
+//! Several timelines in one bucket.
 
 use super::*;
-use crate::lines::LineId;
+use crate::timelines::TimelineId;
 
 #[tokio::test]
 async fn a_restore_takes_over_with_its_first_upload() {
@@ -46,29 +46,30 @@ async fn production_shows_itself_after_a_drill_and_loses_nothing() {
     assert_eq!(kept.header, first.header);
 
     production.write("only-in-production").await;
-    let asks = async || matches!(production.latest().await, Err(Error::SeveralLines { .. }));
+    let asks = async || matches!(production.latest().await, Err(Error::SeveralTimelines { .. }));
     production.serve(None, eventually(asks)).await;
     assert!(production.has_reported("BackupLineConflict") && production.is_in_bucket().await);
-    assert!(production.problems().await.contains(&LineId(drill.cluster()).to_string()));
+    assert!(production.problems().await.contains(&TimelineId(drill.cluster()).to_string()));
 
-    let unknown = production.bucket().choose(LineId(7)).await.err().unwrap().to_string();
-    assert!(unknown.contains("has no cluster") && unknown.contains(&LineId(production.cluster()).to_string()));
-    production.bucket().choose(LineId(production.cluster())).await.unwrap();
+    let unknown = production.bucket().choose(TimelineId(7)).await.err().unwrap().to_string();
+    assert!(unknown.contains("has no cluster") && unknown.contains(&TimelineId(production.cluster()).to_string()));
+    production.bucket().choose(TimelineId(production.cluster())).await.unwrap();
     drill.archive("only-in-the-drill").await;
     assert_eq!(production.latest().await.unwrap().header.cluster, Some(production.cluster()));
     assert!(production.problems().await.is_empty() && drill.problems().await.contains("were chosen instead"));
 }
 
 #[tokio::test]
-async fn a_restore_of_a_named_line_settles_the_question() {
+async fn a_restore_of_a_named_timeline_settles_the_question() {
     let production = World::new().await;
     production.archive("a").await;
     let drill = production.restored(RestoreTarget::default(), true).await;
     // This write lies between the drill's restore and its start.
     production.archive("b").await;
     drill.archive("c").await;
-    assert!(matches!(production.latest().await, Err(Error::SeveralLines { .. })));
-    let next = production.restored(RestoreTarget { time: None, line: Some(LineId(production.cluster())) }, true).await;
+    assert!(matches!(production.latest().await, Err(Error::SeveralTimelines { .. })));
+    let next =
+        production.restored(RestoreTarget { time: None, timeline: Some(TimelineId(production.cluster())) }, true).await;
     next.archive("c").await;
     assert_eq!(next.latest().await.unwrap().header.cluster, Some(next.cluster()));
 }

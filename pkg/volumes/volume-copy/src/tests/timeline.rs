@@ -1,8 +1,8 @@
 //! A directory that has gone back gives no copy, and no failed copy makes it look so.
 
-use volume_api::lines::BackupLabel;
 use volume_api::stamp::DataStamp;
 use volume_api::stamp::timeline::TimelinePoint;
+use volume_api::timelines::BackupLabel;
 
 use super::*;
 use crate::stamps::DataPlace;

@@ -79,8 +79,8 @@ fn is_left_behind(volume: &LocalVolume, entry: &BackupEntry) -> bool {
     let versions = record.version.as_ref().zip(entry.description.version.as_ref());
     let is_continued =
         entry.repository.volume == volume.name && versions.is_none_or(|(own, saved)| own.continues(saved));
-    let is_earlier = match (&record.version, &entry.line, entry.description.counter) {
-        (Some(own), Some(line), Some(_)) => !line.includes(&own.cluster),
+    let is_earlier = match (&record.version, &entry.timeline, entry.description.counter) {
+        (Some(own), Some(timeline), Some(_)) => !timeline.includes(&own.cluster),
         _ => Some(entry.time) < record.version_time,
     };
     !is_continued && is_earlier && entry.time != last.time && entry.counter() >= last.counter()

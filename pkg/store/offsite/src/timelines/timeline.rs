@@ -1,17 +1,17 @@
-//! One line, as its objects in the bucket show it.
+//! One timeline, as its objects in the bucket show it.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use backup::SnapshotHeader;
-use backup::lineage::LineageStart;
+use backup::timeline::TimelineStart;
 use jiff::Timestamp;
 
-use crate::line_id::LineId;
+use crate::timeline_id::TimelineId;
 
 /// Two machines whose clocks seem closer than this count as agreeing: an upload can take as long.
 const SKEW_MIN: i64 = 30;
-/// A line must be this many seconds long to show whether the bucket's times are those of the uploads.
+/// A timeline must be this many seconds long to show whether the bucket's times are those of the uploads.
 const SPAN_MIN: i64 = 10;
 
 /// A snapshot or a segment.
@@ -29,16 +29,16 @@ pub(crate) struct BackupEntry<'a> {
 
 /// The backups of a cluster between two restores.
 #[derive(Debug)]
-pub struct BackupLine {
-    pub id: LineId,
+pub struct BackupTimeline {
+    pub id: TimelineId,
     /// Its ancestors, newest first.
     pub earlier: Vec<u64>,
     pub nodes: BTreeSet<String>,
     /// The last revision in the bucket.
     pub revision: u64,
-    /// The administrator has chosen another line.
+    /// The administrator has chosen another timeline.
     pub is_dropped: bool,
-    pub(super) start: Option<LineageStart>,
+    pub(super) start: Option<TimelineStart>,
     /// Like `revision`, without the snapshots that have no description.
     listed_revision: u64,
     first_revision: u64,
@@ -52,7 +52,7 @@ pub struct BackupLine {
     has_upload_times: bool,
 }
 
-impl BackupLine {
+impl BackupTimeline {
     pub(super) fn new(id: u64, traces: &[BackupEntry<'_>], is_dropped: bool) -> Self {
         let headers = || traces.iter().filter_map(|trace| trace.header);
         let starts = headers().filter_map(|header| header.start.as_ref());
@@ -68,7 +68,7 @@ impl BackupLine {
         let span = (-head.1).saturating_sub(first);
         let stored_span = stored().max().unwrap_or(0) - stored().min().unwrap_or(0);
         Self {
-            id: LineId(id),
+            id: TimelineId(id),
             // Servers that joined under version 0.2.0 name no earlier IDs.
             earlier: headers().map(|header| &header.earlier).max_by_key(|ids| ids.len()).cloned().unwrap_or_default(),
             nodes: headers().map(|header| header.node.clone()).collect(),
@@ -89,7 +89,7 @@ impl BackupLine {
         !self.earlier.is_empty() || backup::revision::time_of(self.first_revision).is_some()
     }
 
-    /// Whether this line took over from `other`, and `other` has not gone on since. `are_related` says that they have a
+    /// Whether this timeline took over from `other`, and `other` has not gone on since. `are_related` says that they have a
     /// common ancestor.
     pub(crate) fn ends(&self, other: &Self, are_related: bool) -> bool {
         if self.id == other.id || other.earlier.contains(&self.id.0) {
@@ -105,7 +105,7 @@ impl BackupLine {
         })
     }
 
-    /// Version 0.2.0 did not record what a restore had seen. Revisions give the order of two lines, but a restore to an
+    /// Version 0.2.0 did not record what a restore had seen. Revisions give the order of two timelines, but a restore to an
     /// earlier moment and a drill differ only in their times.
     fn began_after(&self, other: &Self, are_related: bool) -> bool {
         let may_be_related = are_related || self.earlier.is_empty();
@@ -126,14 +126,14 @@ impl BackupLine {
     }
 }
 
-impl fmt::Display for BackupLine {
+impl fmt::Display for BackupTimeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.nodes.iter().map(String::as_str).collect::<Vec<_>>().join(", ").as_str() {
             "" => write!(f, "{} (no snapshot left", self.id)?,
             nodes => write!(f, "{} (on {nodes}", self.id)?,
         }
         match self.earlier.first() {
-            Some(parent) => write!(f, ", restored from {} at {}", LineId(*parent), self.began_at())?,
+            Some(parent) => write!(f, ", restored from {} at {}", TimelineId(*parent), self.began_at())?,
             None => write!(f, ", backups since {}", self.began_at())?,
         }
         write!(f, ", last write at {})", self.last_write())

@@ -1,7 +1,7 @@
 //! Histories of restores and drills, as the bucket shows them.
 
 use backup::SnapshotHeader;
-use backup::lineage::LineageStart;
+use backup::timeline::TimelineStart;
 
 use super::*;
 
@@ -16,7 +16,7 @@ struct History {
     clusters: BTreeMap<u64, SnapshotHeader>,
     /// How far each cluster's clock is ahead.
     skews: BTreeMap<u64, i64>,
-    dropped: BTreeSet<LineId>,
+    dropped: BTreeSet<TimelineId>,
     /// The restores are those of version 0.2.0.
     is_old: bool,
     is_copy: bool,
@@ -59,7 +59,7 @@ impl History {
         let from = self.clusters[&parent].clone();
         let time = self.clock(id, second).cast_unsigned();
         let earlier = [vec![parent], from.earlier].concat();
-        let start = LineageStart { revision: 1, time, replaces: Some(self.lines().replaced_by(&earlier, None)) };
+        let start = TimelineStart { revision: 1, time, replaces: Some(self.timelines().replaced_by(&earlier, None)) };
         let header = self.found(id).clusters[&id].clone();
         let revision = backup::revision::after(from.revision, time);
         let start = (!self.is_old).then_some(start);
@@ -74,11 +74,11 @@ impl History {
     }
 
     fn choose(&mut self, id: u64) -> &mut Self {
-        self.dropped = self.lines().keep_only(LineId(id)).unwrap();
+        self.dropped = self.timelines().keep_only(TimelineId(id)).unwrap();
         self
     }
 
-    fn lines(&self) -> BackupLines {
+    fn timelines(&self) -> BackupTimelines {
         let mut traces = BTreeMap::<u64, Vec<BackupEntry<'_>>>::new();
         for (id, revision, time, stored, header) in &self.objects {
             let stored = Some(if self.is_copy { ZERO + 99_000 } else { *stored });
@@ -86,17 +86,17 @@ impl History {
                 BackupEntry { revision: *revision, time: *time, stored, header: header.as_ref(), is_listed: true };
             traces.entry(*id).or_default().push(trace);
         }
-        BackupLines::new("s3://b/f".to_owned(), traces, &self.dropped)
+        BackupTimelines::new("s3://b/f".to_owned(), traces, &self.dropped)
     }
 
     fn current(&self) -> Vec<u64> {
-        let mut ids: Vec<u64> = self.lines().current().iter().map(|line| line.id.0).collect();
+        let mut ids: Vec<u64> = self.timelines().current().iter().map(|timeline| timeline.id.0).collect();
         ids.sort_unstable();
         ids
     }
 
     fn at(&self, second: i64) -> Option<u64> {
-        self.lines().at(Timestamp::from_second(ZERO + second).ok()).ok().map(|line| line.id.0)
+        self.timelines().at(Timestamp::from_second(ZERO + second).ok()).ok().map(|timeline| timeline.id.0)
     }
 }
 
@@ -107,7 +107,7 @@ fn histories() -> impl Iterator<Item = History> {
 }
 
 #[test]
-fn ordinary_restores_leave_one_line() {
+fn ordinary_restores_leave_one_timeline() {
     for mut history in histories() {
         assert_eq!(history.restore(2, 1, 100).write(2, 150).current(), [2]);
         assert_eq!(history.restore(3, 1, 200).write(3, 250).current(), [3], "the same snapshot again");
@@ -117,7 +117,7 @@ fn ordinary_restores_leave_one_line() {
 }
 
 #[test]
-fn a_later_snapshot_without_new_writes_is_no_second_line() {
+fn a_later_snapshot_without_new_writes_is_no_second_timeline() {
     for mut history in histories() {
         assert_eq!(history.restore(2, 1, 110).snapshot(1, 500).current(), [2]);
     }
@@ -128,7 +128,7 @@ fn snapshots_without_earlier_ids_belong_to_their_cluster() {
     let mut history = History::new(true);
     assert_eq!(history.restore(2, 1, 110).forget(2).snapshot(2, 120).current(), [2]);
     assert_eq!(history.restore(3, 2, 200).current(), [3]);
-    assert_eq!(history.lines().get(3).unwrap().earlier, [2, 1]);
+    assert_eq!(history.timelines().get(3).unwrap().earlier, [2, 1]);
     // The snapshots of the server that was restored are deleted.
     history
         .objects
@@ -137,10 +137,10 @@ fn snapshots_without_earlier_ids_belong_to_their_cluster() {
 }
 
 #[test]
-fn a_drill_is_a_second_line_until_somebody_chooses() {
+fn a_drill_is_a_second_timeline_until_somebody_chooses() {
     for mut history in histories() {
         assert_eq!(history.restore(2, 1, 110).write(2, 130).write(1, 150).current(), [1, 2]);
-        let error = history.lines().at(None).unwrap_err().to_string();
+        let error = history.timelines().at(None).unwrap_err().to_string();
         for part in [
             "0000000000000001 (on node-1",
             "(on node-2, restored from 0000000000000001 at 2027-01-15T08:01:50Z",

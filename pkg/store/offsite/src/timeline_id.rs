@@ -1,26 +1,26 @@
-//! The name by which people and the bucket know a line of backups.
+//! The name by which people and the bucket know a timeline of backups.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The ID of a line's cluster, as in the name of its folder below `log`.
+/// The ID of a timeline's cluster, as in the name of its folder below `log`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub struct LineId(pub u64);
+pub struct TimelineId(pub u64);
 
 #[derive(Debug, thiserror::Error)]
 #[error("not the ID of a cluster in the bucket, which has 16 hexadecimal digits")]
 pub struct NotAnId;
 
-impl fmt::Display for LineId {
+impl fmt::Display for TimelineId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
 }
 
-impl FromStr for LineId {
+impl FromStr for TimelineId {
     type Err = NotAnId;
 
     fn from_str(text: &str) -> Result<Self, NotAnId> {
@@ -29,13 +29,13 @@ impl FromStr for LineId {
     }
 }
 
-impl From<LineId> for String {
-    fn from(id: LineId) -> Self {
+impl From<TimelineId> for String {
+    fn from(id: TimelineId) -> Self {
         id.to_string()
     }
 }
 
-impl TryFrom<String> for LineId {
+impl TryFrom<String> for TimelineId {
     type Error = NotAnId;
 
     fn try_from(text: String) -> Result<Self, NotAnId> {

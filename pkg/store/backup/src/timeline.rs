@@ -14,21 +14,21 @@ use serde_json::json;
 use storage::{NewObject, SelectorAttributes, Storage, UpdateChange, UpdateError};
 
 use crate::Error;
-pub use crate::start::{LineageStart, ReplacedCluster};
+pub use crate::start::{ReplacedCluster, TimelineStart};
 
 const KEY: &str = "/coracle/lineage";
 const RETRY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineage {
+pub struct StoreTimeline {
     pub cluster: u64,
     /// The IDs that the cluster had before, newest first.
     pub earlier: Vec<u64>,
     /// `None` for a new cluster, and for one that version 0.2.0 restored.
-    pub start: Option<LineageStart>,
+    pub start: Option<TimelineStart>,
 }
 
-impl Lineage {
+impl StoreTimeline {
     /// Everything that a running server knows.
     pub fn of(storage: &Storage) -> Self {
         let stored = storage.get(KEY);
@@ -39,7 +39,7 @@ impl Lineage {
         )
     }
 
-    /// The lineage of `cluster`, from the IDs in a directory or header and the object in its state.
+    /// The timeline of `cluster`, from the IDs in a directory or header and the object in its state.
     pub(crate) fn in_state(cluster: u64, earlier: Vec<u64>, state: &mvcc::Snapshot) -> Self {
         Self::merged(cluster, earlier, state.get(KEY.as_bytes()).as_ref().map(|record| &record.body()[..]))
     }
@@ -80,7 +80,7 @@ impl Lineage {
         NewObject::encode(&object, SelectorAttributes::default())
     }
 
-    /// The state with this lineage in it.
+    /// The state with this timeline in it.
     pub(crate) fn added_to(&self, state: mvcc::Snapshot) -> mvcc::Snapshot {
         // Only a store makes records.
         let store = mvcc::Store::new(mvcc::HistoryLimits::default());
@@ -93,15 +93,15 @@ impl Lineage {
         builder.finish(revision)
     }
 
-    /// Changes the lineage for all servers, and returns the result. A cluster without a past stores nothing.
+    /// Changes the timeline for all servers, and returns the result. A cluster without a past stores nothing.
     pub async fn update(storage: &Storage, change: impl Fn(&mut Self) + Send + Sync) -> Result<Self, Error> {
         let cluster = storage.cluster_id().unwrap_or(0);
         let updating = storage.guaranteed_update(KEY, |stored| {
-            let mut lineage =
+            let mut timeline =
                 Self::merged(cluster, storage.earlier_clusters(), stored.as_ref().map(|one| &one.body()[..]));
-            change(&mut lineage);
+            change(&mut timeline);
             let change =
-                if lineage.earlier.is_empty() { UpdateChange::Keep } else { UpdateChange::Put(lineage.object()) };
+                if timeline.earlier.is_empty() { UpdateChange::Keep } else { UpdateChange::Put(timeline.object()) };
             std::future::ready(Ok::<_, Infallible>(change)).boxed()
         });
         match updating.await {
@@ -130,8 +130,8 @@ pub async fn share(storage: &Storage) {
 async fn follow(storage: &Storage) -> Result<(), Error> {
     let mut changes = storage.watch(KEY, storage.revision().get())?;
     loop {
-        let lineage = Lineage::update(storage, |_| {}).await?;
-        storage.learn_earlier_clusters(&lineage.earlier)?;
+        let timeline = StoreTimeline::update(storage, |_| {}).await?;
+        storage.learn_earlier_clusters(&timeline.earlier)?;
         if !matches!(changes.next().await, Some(Ok(_))) {
             return Ok(());
         }
@@ -142,30 +142,30 @@ async fn follow(storage: &Storage) -> Result<(), Error> {
 mod tests {
     use super::*;
 
-    fn state_with(lineage: &Lineage) -> mvcc::Snapshot {
-        lineage.added_to(SnapshotBuilder::default().finish(50))
+    fn state_with(timeline: &StoreTimeline) -> mvcc::Snapshot {
+        timeline.added_to(SnapshotBuilder::default().finish(50))
     }
 
     #[test]
-    fn a_server_that_joined_knows_the_lineage_from_the_state() {
-        let start = LineageStart {
+    fn a_server_that_joined_knows_the_timeline_from_the_state() {
+        let start = TimelineStart {
             revision: 9,
             time: 5,
             replaces: Some(vec![ReplacedCluster { cluster: u64::MAX, revision: 12 }]),
         };
-        let lineage = Lineage { cluster: 3, earlier: vec![u64::MAX, 1], start: Some(start) };
-        assert_eq!(Lineage::in_state(3, Vec::new(), &state_with(&lineage)), lineage);
+        let timeline = StoreTimeline { cluster: 3, earlier: vec![u64::MAX, 1], start: Some(start) };
+        assert_eq!(StoreTimeline::in_state(3, Vec::new(), &state_with(&timeline)), timeline);
     }
 
     #[test]
     fn a_restore_by_the_previous_version_keeps_the_ids_but_not_the_start() {
-        let lineage = Lineage {
+        let timeline = StoreTimeline {
             cluster: 2,
             earlier: vec![1],
-            start: Some(LineageStart { revision: 9, time: 5, replaces: None }),
+            start: Some(TimelineStart { revision: 9, time: 5, replaces: None }),
         };
-        let restored = Lineage::in_state(3, vec![2], &state_with(&lineage));
-        assert_eq!(restored, Lineage { cluster: 3, earlier: vec![2, 1], start: None });
+        let restored = StoreTimeline::in_state(3, vec![2], &state_with(&timeline));
+        assert_eq!(restored, StoreTimeline { cluster: 3, earlier: vec![2, 1], start: None });
     }
 
     #[tokio::test]
@@ -177,7 +177,7 @@ mod tests {
         let mut changes = storage.watch(KEY, 50).unwrap();
         let learning = async {
             assert_eq!(changes.next().await.unwrap().unwrap().object.decode()["earlier"], json!([7]));
-            Lineage::update(&storage, |lineage| lineage.add_earlier(&[7, 6])).await.unwrap();
+            StoreTimeline::update(&storage, |timeline| timeline.add_earlier(&[7, 6])).await.unwrap();
             while storage.earlier_clusters() != [7, 6] {
                 tokio::task::yield_now().await;
             }

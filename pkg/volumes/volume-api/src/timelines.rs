@@ -1,7 +1,7 @@
 //! Decides whose backups a cluster may restore and delete.
 //!
-//! Each restore of the store begins a line, and all lines of a volume write to one repository. So each backup has a label
-//! with its line's descent. The labels suffice without a bucket; a bucket adds the states that its snapshots show.
+//! Each restore of the store begins a timeline, and all timelines of a volume write to one repository. So each backup has a label
+//! with its timeline's descent. The labels suffice without a bucket; a bucket adds the states that its snapshots show.
 
 use std::cmp::{max_by_key, min_by_key};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,21 +18,21 @@ const PROBATION: SignedDuration = SignedDuration::from_hours(24);
 /// The label's key in the description of a backup.
 const LABEL: &str = "label";
 
-/// The line of a backup, as seen from this cluster.
+/// The timeline of a backup, as seen from this cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupOrigin {
     /// This cluster, or one that it has replaced.
     Own,
     /// An unrelated cluster. A new cluster that Git has rebuilt has only such backups.
     Foreign,
-    /// A copy of this cluster that ran beside it, or a line that a person has dropped. No plan takes it.
+    /// A copy of this cluster that ran beside it, or a timeline that a person has dropped. No plan takes it.
     Dropped,
 }
 
 /// A cluster between two restores. IDs have the form that `coracle snapshot lines` prints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ClusterLine {
+pub struct TimelineLabel {
     pub id: String,
     /// Its ancestors, the newest first.
     pub earlier: Vec<String>,
@@ -40,13 +40,13 @@ pub struct ClusterLine {
     pub began: Option<Timestamp>,
 }
 
-impl ClusterLine {
+impl TimelineLabel {
     pub fn new(id: Option<u64>, earlier: &[u64]) -> Self {
         let text = |id: &u64| format!("{id:016x}");
         Self { id: id.as_ref().map(text).unwrap_or_default(), earlier: earlier.iter().map(text).collect(), began: None }
     }
 
-    /// The line that a restore of this cluster's snapshot would begin. It has no ID yet.
+    /// The timeline that a restore of this cluster's snapshot would begin. It has no ID yet.
     pub fn restored_from(id: Option<u64>, earlier: &[u64]) -> Self {
         Self::new(None, &[id.as_slice(), earlier].concat())
     }
@@ -64,7 +64,8 @@ impl ClusterLine {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupLabel {
-    pub line: ClusterLine,
+    #[serde(rename = "line")]
+    pub timeline: TimelineLabel,
     pub epoch: u64,
     pub counter: Option<CopyCounter>,
     pub is_requested: bool,
@@ -77,11 +78,11 @@ impl BackupLabel {
     }
 
     /// Returns the description with a label. The epoch and the counter are those of the description.
-    pub fn attach(description: &str, line: &ClusterLine, is_requested: bool) -> serde_json::Result<String> {
+    pub fn attach(description: &str, timeline: &TimelineLabel, is_requested: bool) -> serde_json::Result<String> {
         let mut fields: Map<String, Value> = json::from_str(description)?;
         let epoch = fields.get("version").and_then(|version| version["epoch"].as_u64()).unwrap_or(0);
         let counter = fields.get("counter").and_then(|counter| json::from_value(counter).ok());
-        let label = Self { line: line.clone(), epoch, counter, is_requested };
+        let label = Self { timeline: timeline.clone(), epoch, counter, is_requested };
         fields.insert(LABEL.to_owned(), serde_json::to_value(label)?);
         serde_json::to_string(&fields)
     }
@@ -91,15 +92,15 @@ impl BackupLabel {
     }
 
     pub fn tags(&self) -> [String; 3] {
-        [format!("line={}", self.line.id), format!("epoch={}", self.epoch), self.kind().to_owned()]
+        [format!("line={}", self.timeline.id), format!("epoch={}", self.epoch), self.kind().to_owned()]
     }
 }
 
-/// A backup, as the rules of lines and of retention see it.
+/// A backup, as the rules of timelines and of retention see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DatedBackup {
     pub time: Timestamp,
-    /// Without one, it is a scheduled backup of the oldest line.
+    /// Without one, it is a scheduled backup of the oldest timeline.
     pub label: Option<BackupLabel>,
     pub is_damaged: bool,
 }
@@ -109,71 +110,72 @@ impl DatedBackup {
         self.label.as_ref().and_then(|label| label.counter).unwrap_or(CopyCounter::at(self.time))
     }
 
-    pub fn line(&self) -> Option<&ClusterLine> {
-        self.label.as_ref().map(|label| &label.line)
+    pub fn timeline(&self) -> Option<&TimelineLabel> {
+        self.label.as_ref().map(|label| &label.timeline)
     }
 }
 
-/// The lines as one cluster sees them. Without a bucket, it knows only its own.
+/// The timelines as one cluster sees them. Without a bucket, it knows only its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LineView {
-    pub own: ClusterLine,
+pub struct TimelineView {
+    pub own: TimelineLabel,
     pub current: BTreeSet<String>,
-    /// A person has chosen another line.
+    /// A person has chosen another timeline.
     pub dropped: BTreeSet<String>,
-    /// The parents of these lines went on beside them.
+    /// The parents of these timelines went on beside them.
     pub branches: BTreeSet<String>,
     pub began: BTreeMap<String, Timestamp>,
 }
 
-/// The first and the last backup of each line.
-type LineSpans<'a> = BTreeMap<&'a String, (&'a DatedBackup, &'a DatedBackup)>;
+/// The first and the last backup of each timeline.
+type TimelineSpans<'a> = BTreeMap<&'a String, (&'a DatedBackup, &'a DatedBackup)>;
 
-impl LineView {
+impl TimelineView {
     /// Returns the origin of each of a claim's backups.
     pub fn origins(&self, backups: &[DatedBackup]) -> Vec<BackupOrigin> {
-        let mut spans = LineSpans::new();
+        let mut spans = TimelineSpans::new();
         for backup in backups {
-            let Some(line) = backup.line() else { continue };
-            let span = spans.entry(&line.id).or_insert((backup, backup));
+            let Some(timeline) = backup.timeline() else { continue };
+            let span = spans.entry(&timeline.id).or_insert((backup, backup));
             *span = (min_by_key(span.0, backup, |it| it.counter()), max_by_key(span.1, backup, |it| it.counter()));
         }
 
-        let origin = |it: &DatedBackup| it.line().map_or(BackupOrigin::Own, |line| self.origin(line, it, &spans));
+        let origin =
+            |it: &DatedBackup| it.timeline().map_or(BackupOrigin::Own, |timeline| self.origin(timeline, it, &spans));
         backups.iter().map(origin).collect()
     }
 
-    fn origin(&self, line: &ClusterLine, backup: &DatedBackup, spans: &LineSpans<'_>) -> BackupOrigin {
-        let is_aside = self.dropped.contains(&line.id) || self.is_branch(line, spans);
-        if is_aside && !self.own.includes(&line.id) {
+    fn origin(&self, timeline: &TimelineLabel, backup: &DatedBackup, spans: &TimelineSpans<'_>) -> BackupOrigin {
+        let is_aside = self.dropped.contains(&timeline.id) || self.is_branch(timeline, spans);
+        if is_aside && !self.own.includes(&timeline.id) {
             return BackupOrigin::Dropped;
         }
-        if !line.ids().any(|id| self.own.includes(id)) {
+        if !timeline.ids().any(|id| self.own.includes(id)) {
             return BackupOrigin::Foreign;
         }
 
-        if self.was_replaced(line, backup, spans) { BackupOrigin::Dropped } else { BackupOrigin::Own }
+        if self.was_replaced(timeline, backup, spans) { BackupOrigin::Dropped } else { BackupOrigin::Own }
     }
 
-    /// Whether an ancestor of the line went on beside it, and no person has dropped that ancestor.
-    fn is_branch(&self, line: &ClusterLine, spans: &LineSpans<'_>) -> bool {
+    /// Whether an ancestor of the timeline went on beside it, and no person has dropped that ancestor.
+    fn is_branch(&self, timeline: &TimelineLabel, spans: &TimelineSpans<'_>) -> bool {
         let is_beside = |last: &DatedBackup, first: &DatedBackup| {
             last.counter() >= first.counter()
-                || line.began.is_some_and(|began| began < last.time && last.time < first.time)
+                || timeline.began.is_some_and(|began| began < last.time && last.time < first.time)
         };
         let went_on = |id: &String| {
             !self.dropped.contains(id)
-                && spans.get(id).zip(spans.get(&line.id)).is_some_and(|(theirs, own)| is_beside(theirs.1, own.0))
+                && spans.get(id).zip(spans.get(&timeline.id)).is_some_and(|(theirs, own)| is_beside(theirs.1, own.0))
         };
-        self.branches.contains(&line.id) || line.earlier.iter().any(|id| *id == self.own.id || went_on(id))
+        self.branches.contains(&timeline.id) || timeline.earlier.iter().any(|id| *id == self.own.id || went_on(id))
     }
 
-    /// Whether this cluster or an ancestor stood in the line's place by then. The time of a restore counts only
-    /// against a line that has gone on, so that a slow clock on a new machine hides no backup.
-    fn was_replaced(&self, line: &ClusterLine, backup: &DatedBackup, spans: &LineSpans<'_>) -> bool {
-        let has_gone_on = self.current.contains(&line.id) || self.dropped.contains(&line.id);
-        self.own.ids().take_while(|id| !line.includes(id)).any(|successor| {
+    /// Whether this cluster or an ancestor stood in the timeline's place by then. The time of a restore counts only
+    /// against a timeline that has gone on, so that a slow clock on a new machine hides no backup.
+    fn was_replaced(&self, timeline: &TimelineLabel, backup: &DatedBackup, spans: &TimelineSpans<'_>) -> bool {
+        let has_gone_on = self.current.contains(&timeline.id) || self.dropped.contains(&timeline.id);
+        self.own.ids().take_while(|id| !timeline.includes(id)).any(|successor| {
             spans.get(successor).is_some_and(|(first, _)| backup.counter() >= first.counter())
                 || has_gone_on && self.began.get(successor).is_some_and(|began| backup.time > *began)
         })
@@ -183,7 +185,7 @@ impl LineView {
         self.dropped.contains(&self.own.id)
     }
 
-    /// Whether this line is the only one, and too old for a copy whose original has merely been quiet.
+    /// Whether this timeline is the only one, and too old for a copy whose original has merely been quiet.
     fn has_taken_over(&self, now: Timestamp) -> bool {
         self.own.began.is_none_or(|began| now.duration_since(began) > PROBATION)
             && self.current.iter().all(|id| *id == self.own.id)
@@ -196,28 +198,28 @@ impl LineView {
             && (self.own.earlier.is_empty() || self.has_taken_over(now))
     }
 
-    fn line_of<'a>(&'a self, backup: &'a DatedBackup) -> &'a String {
-        backup.line().map_or(self.own.earlier.last().unwrap_or(&self.own.id), |line| &line.id)
+    fn timeline_of<'a>(&'a self, backup: &'a DatedBackup) -> &'a String {
+        backup.timeline().map_or(self.own.earlier.last().unwrap_or(&self.own.id), |timeline| &timeline.id)
     }
 
     /// Whether a person may delete the backup from this cluster: it is not that of another cluster that still counts.
     pub fn lets_person_delete(&self, backup: &DatedBackup) -> bool {
-        let line = self.line_of(backup);
-        *line == self.own.id || !self.is_dropped() && !self.current.contains(line)
+        let timeline = self.timeline_of(backup);
+        *timeline == self.own.id || !self.is_dropped() && !self.current.contains(timeline)
     }
 
-    /// The backups to which this cluster's retention applies: its own, and after a day as the only line, those of the
-    /// lines that it has replaced.
+    /// The backups to which this cluster's retention applies: its own, and after a day as the only timeline, those of the
+    /// timelines that it has replaced.
     pub(crate) fn governed<'a>(&self, backups: &'a [DatedBackup], now: Timestamp) -> Vec<&'a DatedBackup> {
         if self.is_dropped() {
             return Vec::new();
         }
 
         let others = backups.iter().zip(self.origins(backups)).filter(|(_, origin)| *origin != BackupOrigin::Own);
-        let others: BTreeSet<&String> = others.map(|(it, _)| self.line_of(it)).chain(&self.dropped).collect();
+        let others: BTreeSet<&String> = others.map(|(it, _)| self.timeline_of(it)).chain(&self.dropped).collect();
         let inherits = self.own.began.is_some() && self.has_taken_over(now);
-        let governs = |line: &String| *line == self.own.id || inherits && !others.contains(line);
-        backups.iter().filter(|backup| governs(self.line_of(backup))).collect()
+        let governs = |timeline: &String| *timeline == self.own.id || inherits && !others.contains(timeline);
+        backups.iter().filter(|backup| governs(self.timeline_of(backup))).collect()
     }
 }
 
@@ -230,15 +232,15 @@ pub(crate) mod tests {
         Timestamp::from_second(count * 3600).unwrap()
     }
 
-    /// `ba` is the line b, which was restored from a at hour 10.
-    pub fn view(descent: &str) -> LineView {
+    /// `ba` is the timeline b, which was restored from a at hour 10.
+    pub fn view(descent: &str) -> TimelineView {
         let mut ids = descent.chars().map(String::from);
-        let own = ClusterLine { id: ids.next().unwrap(), earlier: ids.collect(), began: Some(hour(10)) };
-        LineView { own, ..LineView::default() }
+        let own = TimelineLabel { id: ids.next().unwrap(), earlier: ids.collect(), began: Some(hour(10)) };
+        TimelineView { own, ..TimelineView::default() }
     }
 
     pub fn backup(descent: &str, at: i64) -> DatedBackup {
-        let label = BackupLabel { line: view(descent).own, ..BackupLabel::default() };
+        let label = BackupLabel { timeline: view(descent).own, ..BackupLabel::default() };
         DatedBackup { time: hour(at), label: Some(label), is_damaged: false }
     }
 
@@ -253,7 +255,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_wrong_clock_drops_no_line() {
+    fn a_wrong_clock_drops_no_timeline() {
         for all in [vec![backup("a", 200), backup("ba", 11)], vec![backup("a", 5), backup("ba", 1)]] {
             let all = counted(all);
             assert_eq!([view("ba").origins(&all), view("ca").origins(&all)], [[Own, Own]; 2]);
@@ -273,13 +275,13 @@ pub(crate) mod tests {
     fn a_second_restore_takes_over_from_the_first_unless_that_was_a_branch() {
         let all = [backup("a", 5), backup("ba", 11)];
         assert_eq!(view("ca").origins(&all), [Own, Own]);
-        assert_eq!(LineView { dropped: ["b".into()].into(), ..view("ca") }.origins(&all), [Own, Dropped]);
-        assert_eq!(LineView { branches: ["b".into()].into(), ..view("ca") }.origins(&all), [Own, Dropped]);
+        assert_eq!(TimelineView { dropped: ["b".into()].into(), ..view("ca") }.origins(&all), [Own, Dropped]);
+        assert_eq!(TimelineView { branches: ["b".into()].into(), ..view("ca") }.origins(&all), [Own, Dropped]);
     }
 
     #[test]
     fn a_restored_cluster_replaces_no_password_while_it_may_be_a_spare() {
-        let beside = |descent| LineView { current: ["a".into(), "b".into()].into(), ..view(descent) };
+        let beside = |descent| TimelineView { current: ["a".into(), "b".into()].into(), ..view(descent) };
         assert!(view("a").owns_passwords(hour(11)) && beside("a").owns_passwords(hour(11)));
         assert!(!view("ba").owns_passwords(hour(11)) && view("ba").owns_passwords(hour(40)));
         assert!(!beside("ba").owns_passwords(hour(40)));
@@ -288,9 +290,9 @@ pub(crate) mod tests {
     #[test]
     fn a_dropped_ancestor_counts_up_to_the_restore() {
         let all = [backup("a", 5), backup("a", 12)];
-        let restored = LineView { began: [("b".into(), hour(10))].into(), ..view("ba") };
+        let restored = TimelineView { began: [("b".into(), hour(10))].into(), ..view("ba") };
         assert_eq!(restored.origins(&all), [Own, Own], "a has ended, so the clock of b is slow");
-        assert_eq!(LineView { dropped: ["a".into()].into(), ..restored }.origins(&all), [Own, Dropped]);
+        assert_eq!(TimelineView { dropped: ["a".into()].into(), ..restored }.origins(&all), [Own, Dropped]);
     }
 
     #[test]
@@ -298,7 +300,7 @@ pub(crate) mod tests {
         let plain = r#"{"version": {"epoch": 3}, "counter": 3600000000}"#;
         assert_eq!(BackupLabel::read(plain), None);
 
-        let labelled = BackupLabel::attach(plain, &ClusterLine::new(Some(10), &[]), true).unwrap();
+        let labelled = BackupLabel::attach(plain, &TimelineLabel::new(Some(10), &[]), true).unwrap();
         assert_eq!(BackupLabel::read(&labelled).unwrap().tags(), ["line=000000000000000a", "epoch=3", "requested"]);
         assert_eq!(BackupLabel::read(&labelled).unwrap().counter, Some(CopyCounter::at(hour(1))));
     }
