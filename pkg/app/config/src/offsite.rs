@@ -229,7 +229,7 @@ pub struct SourceOptions {
     /// Take the state at a point in time from the log archive: a time such as 2030-01-31T14:05:09Z, or latest
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub to: Option<RestorePoint>,
-    /// With --to: take this line from `coracle snapshot lines`, if the bucket has several
+    /// With --to: take this timeline from `coracle snapshot lines`, if the bucket has several
     #[arg(long, value_name = "ID", conflicts_with = "file")]
     pub line: Option<TimelineId>,
     /// The recovery file of `coracle backup setup`, or a file with only the secret key

@@ -150,7 +150,7 @@ pub enum SnapshotCommand {
     /// Try a restore from the bucket in a scratch directory, and check the result; changes neither cluster nor bucket
     #[command(mut_arg("file", |file| file.required_unless_present(clap::builder::Resettable::Reset)))]
     Drill(DrillOptions),
-    /// List the lines of backups in the bucket; each restore or reset begins one
+    /// List the timelines of backups in the bucket; each restore or reset begins one
     Lines {
         /// Output format
         #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
@@ -158,7 +158,7 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         bucket: BucketOptions,
     },
-    /// Make restores take this line of backups from now on, if the bucket has several; deletes nothing
+    /// Make restores take this timeline from now on, if the bucket has several; deletes nothing
     Choose {
         /// ID from `coracle snapshot lines`
         #[arg(value_name = "ID")]

@@ -22,7 +22,7 @@ pub async fn list(bucket: &Bucket, output: ListFormat) -> anyhow::Result<()> {
 
 pub async fn choose(bucket: &Bucket, timeline: TimelineId) -> anyhow::Result<()> {
     print_table(&bucket.choose(timeline).await?);
-    println!("Restores take the line {timeline} from now on. The backups of dropped lines stay, for --line.");
+    println!("Restores take the timeline {timeline} from now on. The backups of dropped timelines stay, for --line.");
     Ok(())
 }
 
