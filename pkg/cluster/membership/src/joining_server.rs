@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
+use crate::unused;
 
 /// How long a new member may take to catch up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
@@ -40,16 +41,21 @@ pub struct JoiningServer {
 
 impl JoiningServer {
     /// Gets the cluster's keys from `request_keys` and writes them to `directory`, which must hold no data except that of
-    /// an interrupted join.
+    /// an interrupted join. Keys without a store are set aside: a power cut leaves them while a server founds a cluster.
     pub async fn begin(
         directory: ServerDirectory,
         token: &str,
         request_keys: impl Future<Output = Result<ServerAdmission, join::Error>>,
     ) -> Result<Self, StartError> {
-        if directory.has_files() && !directory.is_joining() {
+        let has_other_keys = directory.has_files() && !directory.is_joining();
+        if has_other_keys && !directory.lacks_store() {
             return Err(StartError::ForeignKeys(directory.path().to_owned()));
         }
         let ServerAdmission { ca_pem, keys, request_membership } = request_keys.await?;
+        if has_other_keys {
+            let aside = unused::set_aside(directory.data_dir())?;
+            tracing::warn!(directory = %aside.path.display(), "this server had keys but no store; setting them aside");
+        }
         let server = Self { resumed: directory.is_known_to(&ca_pem)?, directory, request_membership };
         if server.resumed {
             tracing::info!("resuming an interrupted join");
@@ -145,7 +151,13 @@ mod tests {
         assert!(server.join("tls/peer-ca.key").exists() && server.join("token").exists());
         begin(others.shared_files()).await.expect("joining again");
         ServerDirectory::of(dir.path()).complete_join().expect("completed");
-        let error = begin(Vec::new()).await.expect_err("it has joined").to_string();
+        begin(others.shared_files()).await.expect("keys alone are no obstacle");
+        let aside = backup::restore::left_over(dir.path());
+        assert!(aside.len() == 1 && aside[0].join("tls/peer-ca.key").exists(), "{aside:?}");
+
+        ServerDirectory::of(dir.path()).complete_join().expect("completed");
+        std::os::unix::fs::symlink("/not/mounted", server.join("db")).expect("linked");
+        let error = begin(Vec::new()).await.expect_err("it may have a store").to_string();
         assert!(error.contains("holds keys of another cluster"), "{error}");
     }
 }

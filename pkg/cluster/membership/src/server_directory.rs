@@ -29,6 +29,10 @@ impl ServerDirectory {
         &self.0
     }
 
+    pub(crate) fn data_dir(&self) -> &Path {
+        self.0.parent().expect("it was joined to one")
+    }
+
     fn mark(&self) -> PathBuf {
         self.0.join(MARK)
     }
@@ -41,6 +45,11 @@ impl ServerDirectory {
     /// Whether this server belongs to a cluster.
     pub fn has_joined(&self) -> bool {
         self.has_files() && self.0.join("db").exists() && !self.is_joining()
+    }
+
+    /// Whether there is surely no store. A link to a disk that is not mounted may lead to one.
+    pub(crate) fn lacks_store(&self) -> bool {
+        self.0.join("db").symlink_metadata().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
     }
 
     /// Whether a join is in progress, or was interrupted.
