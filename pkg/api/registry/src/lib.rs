@@ -122,10 +122,6 @@ impl Registry {
         self.services.options()
     }
 
-    pub fn store_start(&self) -> apimachinery::watch::StoreStart {
-        self.storage.start()
-    }
-
     /// The newest revision.
     pub fn revision(&self) -> u64 {
         self.storage.revision().get()

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use apimachinery::ApiResult;
+use apimachinery::watch::StoreStart;
 use futures::StreamExt as _;
 use storage::{ListRevision, WatchEnd};
 
@@ -58,6 +59,16 @@ impl Registry {
             None => self.reach_newest().await,
             Some(wanted) if query.send_initial_events == Some(true) => self.reach(wanted).await,
             Some(_) => Ok(()),
+        }
+    }
+
+    /// What the head of a watch says about this store's past. A machine that returns to an image of its memory has not
+    /// started again, so a store that still lacks the client's revision counts as started now.
+    pub fn store_start(&self, query: &WatchQuery) -> StoreStart {
+        let revision = self.revision();
+        match parse_revision(&query.resource_version) {
+            Ok(Some(seen)) if seen > revision => StoreStart { revision, age: Duration::ZERO },
+            _ => self.storage.start(),
         }
     }
 

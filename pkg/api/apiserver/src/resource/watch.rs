@@ -54,6 +54,7 @@ pub async fn serve(context: &RequestContext<'_>, found: VersionedResource<'_>) -
     };
     let registry = context.registry();
     let reached = registry.reach_watch(&query).await;
+    let start = registry.store_start(&query);
     let events = match reached.and_then(|()| registry.watch(found.resource, context.scope(found), query)) {
         Ok(watch) => Some(watch),
         // Errors about a revision that is too old or too new are sent in the stream, where clients expect them.
@@ -74,7 +75,7 @@ pub async fn serve(context: &RequestContext<'_>, found: VersionedResource<'_>) -
     let mut response = respond::stream(stream_type(media), ResponseBody::stream(frames));
     response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
     // Digits and a space are always valid.
-    if let Ok(start) = HeaderValue::try_from(registry.store_start().to_string()) {
+    if let Ok(start) = HeaderValue::try_from(start.to_string()) {
         response.headers_mut().insert(StoreStart::HEADER, start);
     }
     Ok(response)

@@ -298,15 +298,19 @@ fn listed(history: &History, wanted: fn(&Value) -> bool, at: u64) -> Vec<Value> 
 /// One history that every round exceeds, and one that none does.
 const HISTORIES: [usize; 2] = [16 << 10, 64 << 20];
 
+async fn open(config: storage::Config) -> (storage::Storage, Arc<Registry>) {
+    let store = storage::Storage::open(config).await.unwrap();
+    let services = ServiceOptions::default();
+    let options = registry::Options { storage: store.clone(), resources: apis::resources(), services };
+    (store, Registry::new(options).unwrap())
+}
+
 /// Runs writers and watchers on one store. Returns how often a watcher had to list again.
 async fn round(seed: u64, history_bytes_max: usize) -> usize {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut config = storage::Config::new(directory.path().join("db"));
     config.history_bytes_max = history_bytes_max;
-    let store = storage::Storage::open(config).await.unwrap();
-    let services = ServiceOptions::default();
-    let options = registry::Options { storage: store.clone(), resources: apis::resources(), services };
-    let registry = Registry::new(options).unwrap();
+    let (store, registry) = open(config).await;
     let world = Arc::new(World { registry, user: UserInfo::new("test", []), end: AtomicU64::new(0) });
 
     let before = world.registry.revision();
@@ -380,4 +384,18 @@ async fn watchers_see_every_change_exactly_once() {
             break;
         }
     }
+}
+
+/// As after a return to an image of the machine's memory.
+#[tokio::test]
+async fn a_store_admits_that_it_lacks_a_revision_which_a_client_has_just_seen() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (store, registry) = open(storage::Config::new(directory.path().join("db"))).await;
+    let lacks = |seen: u64| {
+        let query = WatchQuery { resource_version: seen.to_string(), ..WatchQuery::default() };
+        registry.store_start(&query).lacked(seen, Duration::from_nanos(1))
+    };
+
+    assert!(lacks(registry.revision() + 1) && !lacks(registry.revision()));
+    store.shutdown().await;
 }
