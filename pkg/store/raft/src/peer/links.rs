@@ -2,33 +2,27 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use component_base::backoff::Backoff;
 use component_base::task::{spawn, spawn_returning};
-use futures::future::BoxFuture;
 use http::Uri;
-use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::client::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Response, Status};
 
 use super::compare::{CompareCall, compare};
 use super::proto::peer_client::PeerClient;
 use super::questions::PeerQuestions;
+use super::transport::{GrpcChannel, PeerDialer, PeerStream};
 use super::watchdog::{PING_INTERVAL, ReadTimeoutStream};
 use super::{
     CLUSTER, CONNECTION_WINDOW, COPY, FROM, LISTED, MESSAGE_BYTES_MAX, PEER_SERVER_NAME, REMOVED, REPLACED,
@@ -49,49 +43,6 @@ const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) type Client = PeerClient<GrpcChannel>;
-
-/// A bidirectional byte stream.
-pub(crate) trait PeerStream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> PeerStream for T {}
-
-/// Opens connections to members. Tests use it to inject faults.
-pub(crate) trait PeerDialer: Send + Sync + 'static {
-    fn dial(&self, to: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>>;
-}
-
-/// TCP.
-pub(crate) struct TcpDialer;
-
-impl PeerDialer for TcpDialer {
-    fn dial(&self, _: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>> {
-        let address = address.to_owned();
-        Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            // Messages are small, and somebody waits for each.
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as Box<dyn PeerStream>)
-        })
-    }
-}
-
-/// An HTTP/2 connection with the interface that generated clients expect.
-#[derive(Clone)]
-pub(crate) struct GrpcChannel(SendRequest<Body>);
-
-impl tower::Service<http::Request<Body>> for GrpcChannel {
-    type Response = http::Response<hyper::body::Incoming>;
-    type Error = hyper::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, hyper::Error>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        Box::pin(self.0.send_request(request))
-    }
-}
 
 /// The connections to all peers.
 pub(crate) struct PeerLinks {

@@ -14,6 +14,7 @@ pub(crate) mod forward;
 mod links;
 mod questions;
 pub(crate) mod snapshot;
+mod transport;
 mod watchdog;
 pub(crate) mod wire;
 
@@ -25,9 +26,10 @@ use tokio::net::TcpListener;
 
 use crate::copies::CopyFindings;
 pub(crate) use client::Peers;
+pub(crate) use links::{PeerLink, PeerLinks};
 #[cfg(test)]
-pub(crate) use links::PeerStream;
-pub(crate) use links::{PeerDialer, PeerLink, PeerLinks, TcpDialer};
+pub(crate) use transport::PeerStream;
+pub(crate) use transport::{PeerDialer, TcpDialer};
 
 /// Generated from `api/peer/v1/peer.proto`.
 #[allow(clippy::all, rust_2018_idioms, missing_docs)]
