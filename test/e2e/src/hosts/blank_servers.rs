@@ -30,7 +30,7 @@ pub fn waits_for_slow_ones() -> anyhow::Result<()> {
         let [blank, slow @ ..] = hosts else { anyhow::bail!("three hosts are needed") };
         let stores = slow.iter_mut().map(start_with_hanging_store).collect::<anyhow::Result<Vec<_>>>()?;
         step("the blank server founds no cluster", || {
-            let log = relaunch_until(blank, &[FOUNDS, WAITS])?;
+            let log = blank.relaunch_until(&[FOUNDS, WAITS])?;
             ensure!(!log.contains(FOUNDS), "it has founded a cluster");
             Ok(())
         })?;
@@ -137,7 +137,7 @@ fn cut_power_and_reinstall_first(hosts: &mut [Host]) -> anyhow::Result<()> {
 fn found_empty_cluster(hosts: &mut [Host]) -> anyhow::Result<()> {
     cut_power_and_reinstall_first(hosts)?;
     step("the reinstalled server starts first, and founds a cluster", || {
-        relaunch_until(&mut hosts[0], &[FOUNDS])?;
+        hosts[0].relaunch_until(&[FOUNDS])?;
         wait_members(&hosts[0], 1)?;
         until_holder(hosts, 0)
     })
@@ -147,17 +147,6 @@ fn until_holder(hosts: &[Host], number: usize) -> anyhow::Result<()> {
     eventually(|| {
         ensure!(find_holder(hosts, VIP)? == number, "{} lacks the address", hosts[number].name);
         Ok(())
-    })
-}
-
-/// Returns the log of this start when it has one of the `texts`.
-fn relaunch_until(host: &mut Host, texts: &[&str]) -> anyhow::Result<String> {
-    let earlier = fs::read_to_string(host.log_path())?.len();
-    host.relaunch()?;
-    eventually(|| {
-        let log = fs::read_to_string(host.log_path())?.split_off(earlier);
-        ensure!(texts.iter().any(|text| log.contains(text)), "the log has none of {texts:?}");
-        Ok(log)
     })
 }
 

@@ -12,6 +12,7 @@ pub mod application;
 mod availability;
 mod backup;
 mod balancers;
+mod blackout;
 mod blank_servers;
 mod clocks;
 mod clones;

@@ -1,5 +1,6 @@
 //! Switches hosts off and on. Only the disk and the addresses outlive that.
 
+use std::fs;
 use std::io::Read as _;
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -9,12 +10,13 @@ use anyhow::{Context as _, ensure};
 use super::groups::Groups;
 use super::{GATEWAY, GATEWAY_V6, Host, SWITCH, inside};
 use crate::host;
+use crate::kubectl::eventually;
 
 /// What an image has of the data directory. The runtime's files stay as they are.
 const IMAGE_PARTS: [&str; 2] = ["server", "storage"];
 
 fn copy_image(from: &Path, to: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(to)?;
+    fs::create_dir_all(to)?;
     for part in IMAGE_PARTS {
         host::shell(&format!("rm -rf {}", to.join(part).display()))?;
         if from.join(part).exists() {
@@ -78,10 +80,10 @@ impl Host {
     /// Cuts the power, and returns with a new disk that has only the configuration and the image `web`.
     pub fn reinstall(&mut self) -> anyhow::Result<()> {
         self.switch_off()?;
-        std::fs::remove_dir_all(self.dir.join("data"))?;
-        std::fs::remove_file(self.kubeconfig())?;
+        fs::remove_dir_all(self.dir.join("data"))?;
+        fs::remove_file(self.kubeconfig())?;
 
-        std::fs::create_dir_all(self.dir.join("data/agent/images"))?;
+        fs::create_dir_all(self.dir.join("data/agent/images"))?;
         self.add_images(&["web-v1"])?;
         self.boot()
     }
@@ -104,5 +106,16 @@ impl Host {
     pub fn reboot(&mut self) -> anyhow::Result<()> {
         self.switch_off()?;
         self.boot()
+    }
+
+    /// Starts Coracle again, and returns the log of this start when it has one of the `texts`.
+    pub fn relaunch_until(&mut self, texts: &[&str]) -> anyhow::Result<String> {
+        let earlier = fs::read_to_string(self.log_path())?.len();
+        self.relaunch()?;
+        eventually(|| {
+            let log = fs::read_to_string(self.log_path())?.split_off(earlier);
+            ensure!(texts.iter().any(|text| log.contains(text)), "the log has none of {texts:?}");
+            Ok(log)
+        })
     }
 }

@@ -114,6 +114,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("the_guide_to_cluster_is_followed", manual::cluster::followed),
     ("the_guide_to_patching_is_followed", manual::patching::followed),
     ("the_guide_to_air_gap_is_followed", manual::air_gap::followed),
+    ("a_site_returns_in_any_order", super::blackout::site_returns_in_any_order),
     ("a_blank_server_waits_for_slow_ones", super::blank_servers::waits_for_slow_ones),
     ("an_empty_cluster_gives_way", super::blank_servers::empty_cluster_gives_way),
     ("no_way_leads_into_an_empty_cluster", super::blank_servers::no_way_leads_into_it),
