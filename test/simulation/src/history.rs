@@ -173,13 +173,13 @@ pub fn timelines(records: &[Record]) -> Vec<&[Record]> {
     let mut found = Vec::new();
     let (mut begin, mut act) = (Some(0), 0);
     for (position, record) in records.iter().enumerate() {
+        // A blank server that is cut off founds a cluster with leaders of its own.
+        let founds_again = record.what.has(LogText::Founds) && begin.is_some_and(|begin| begin < act);
+        if founds_again || record.what == Happening::Forked {
+            found.extend(begin.take().map(|begin| &records[begin..act]));
+        }
         match record.what {
             Happening::Act(_) => act = position,
-            Happening::Forked => found.extend(begin.take().map(|begin| &records[begin..act])),
-            // A blank server that is cut off founds a cluster with leaders of its own.
-            _ if record.what.has(LogText::Founds) && begin.is_some_and(|begin| begin < act) => {
-                found.extend(begin.take().map(|begin| &records[begin..act]));
-            }
             Happening::RoundEnded => begin = begin.or(Some(position)),
             _ => {}
         }
