@@ -1,4 +1,4 @@
-//! A small API server whose kinds come and go. It supports discovery, list, watch, get, delete, and writing a status.
+//! A small API server whose kinds come and go. It supports discovery, list, watch, get, delete, and plain writes.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -9,15 +9,17 @@ use apimachinery::meta::ObjectExt as _;
 use bytes::Bytes;
 use client::{Client, Informers, Recorder};
 use component_base::Shutdown;
-use component_base::clock::SystemClock;
+use component_base::clock::{Clock, SystemClock};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http::{Method, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
+use jiff::{SignedDuration, Timestamp};
 use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::skeleton::ControllerContext;
 
@@ -43,6 +45,43 @@ struct State {
 pub struct Fake {
     state: Arc<Mutex<State>>,
     revision: Arc<watch::Sender<usize>>,
+}
+
+/// A clock that follows the paused time of a test, and can be set.
+pub struct PausedClock {
+    begun: Instant,
+    /// The time of day at `begun`.
+    origin: Mutex<Timestamp>,
+    jumps: watch::Sender<()>,
+}
+
+impl PausedClock {
+    pub fn at(time: &str) -> Arc<Self> {
+        Arc::new(Self {
+            begun: Instant::now(),
+            origin: Mutex::new(time.parse().unwrap()),
+            jumps: watch::Sender::new(()),
+        })
+    }
+
+    pub fn timestamp(&self) -> Timestamp {
+        *self.origin.lock() + self.begun.elapsed()
+    }
+
+    pub fn set(&self, forward: SignedDuration) {
+        *self.origin.lock() += forward;
+        self.jumps.send_replace(());
+    }
+}
+
+impl Clock for PausedClock {
+    fn now(&self) -> std::time::Instant {
+        Instant::now().into_std()
+    }
+
+    fn wall(&self) -> Duration {
+        self.timestamp().as_duration().unsigned_abs()
+    }
 }
 
 /// `/apis/g/v1/namespaces/ns/things/a/status` → `/apis/g/v1/things`, `ns/a`.
@@ -156,6 +195,10 @@ impl Fake {
         }
     }
 
+    pub fn context_with(&self, clock: &Arc<PausedClock>) -> ControllerContext {
+        ControllerContext { clock: clock.clone(), jumps: clock.jumps.subscribe(), ..self.context() }
+    }
+
     fn client(&self) -> Client {
         let fake = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
@@ -172,7 +215,7 @@ impl Fake {
                 let (code, chunks) = match query.contains("watch=true") {
                     true => fake.watch(parts.uri.path(), query),
                     false => {
-                        let (code, answer) = fake.answer(&parts.method, parts.uri.path(), sent);
+                        let (code, answer) = fake.answer(&parts.method, parts.uri.path(), query, sent);
                         (code, whole(&answer))
                     }
                 };
@@ -188,7 +231,7 @@ impl Fake {
         kinds.iter().any(|(group, version, plural, _, answers)| *answers && *collection == at(group, version, plural))
     }
 
-    fn answer(&self, method: &Method, path: &str, sent: Value) -> (u16, Value) {
+    fn answer(&self, method: &Method, path: &str, query: &str, sent: Value) -> (u16, Value) {
         if path == "/api" || path == "/apis" {
             self.state.lock().discoveries += 1;
             return (200, self.discovery(path == "/api"));
@@ -207,6 +250,8 @@ impl Fake {
                 let state = self.state.lock();
                 let all = state.objects.get(&collection).into_iter().flatten();
                 let items = all.filter(|(key, _)| in_namespace.as_ref().is_none_or(|prefix| key.starts_with(prefix)));
+                let name = query.split('&').find_map(|pair| pair.strip_prefix("fieldSelector=metadata.name%3D"));
+                let items = items.filter(|(_, object)| name.is_none_or(|name| object.name() == name));
                 let items: Vec<_> = items.map(|(_, object)| object.clone()).collect();
                 let revision = state.events.len().to_string();
                 (200, json!({ "metadata": { "resourceVersion": revision }, "items": items }))
@@ -222,8 +267,28 @@ impl Fake {
                 self.put(&collection, sent.clone());
                 (200, sent)
             }
+            (&Method::POST, None) => {
+                let key = format!("{}/{}", sent.namespace(), sent.name());
+                self.put(&collection, sent);
+                (201, self.get(&collection, &key).unwrap())
+            }
+            (&Method::PATCH, Some(key)) => self.patch(&collection, &key, &sent),
             _ => refusal(405, "MethodNotAllowed"),
         }
+    }
+
+    /// Each kind of patch counts as a merge patch.
+    fn patch(&self, collection: &str, key: &str, patch: &Value) -> (u16, Value) {
+        let Some(old) = self.get(collection, key) else { return refusal(404, "NotFound") };
+        let mut new = old.clone();
+        apimachinery::patch::merge_patch(&mut new, patch).unwrap();
+        if new.resource_version() != old.resource_version() {
+            return refusal(409, "Conflict");
+        }
+        if new != old {
+            self.put(collection, new.clone());
+        }
+        (200, new)
     }
 
     fn discovery(&self, is_core: bool) -> Value {

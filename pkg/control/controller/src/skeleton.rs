@@ -364,21 +364,34 @@ mod tests {
         assert_eq!(queue.get().await, Some(ObjectKey::new("ns", "a")));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn work_goes_on_soon_after_a_long_outage() {
+    /// How long after the end of these failures the work succeeds.
+    async fn delay_after(failing: Duration, error: fn() -> kube::Error) -> Duration {
         let queue = WorkQueue::new("test");
         let mut tasks = ControllerTasks::new();
-        let repaired = tokio::time::Instant::now() + Duration::from_secs(100);
+        let repaired = tokio::time::Instant::now() + failing;
         let (synced, mut seen) = watch::channel(());
         tasks.work("test", &queue, 1, move |()| {
             if tokio::time::Instant::now() < repaired {
-                return std::future::ready(Err(kube::Error::Service("no answer".into()).into()));
+                return std::future::ready(Err(error().into()));
             }
             synced.send_replace(());
             std::future::ready(Ok(None))
         });
         queue.add(());
         seen.changed().await.expect("the worker lives");
-        assert!(repaired.elapsed() <= OUTAGE_RETRY);
+        repaired.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_goes_on_soon_after_a_long_outage() {
+        let delay = delay_after(Duration::from_secs(100), || kube::Error::Service("no answer".into())).await;
+        assert!(delay <= OUTAGE_RETRY, "{delay:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_server_is_waited_for() {
+        let busy = || kube::Error::Api(kube::core::Status::failure("busy", "TooManyRequests").with_code(429).boxed());
+        let delay = delay_after(Duration::from_mins(1), busy).await;
+        assert!(delay <= Duration::from_mins(1), "{delay:?}");
     }
 }

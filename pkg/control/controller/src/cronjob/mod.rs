@@ -278,3 +278,31 @@ impl CronJobController {
 fn reference(job: &Job) -> ObjectReference {
     client::recorder::reference(job)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::fake::{Fake, PausedClock};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_runs_once_for_each_hour_as_soon_as_the_clock_says_so() {
+        let (fake, clock) = (Fake::new(), PausedClock::at("2026-01-01T00:02:00Z"));
+        fake.serve("batch", "v1", "cronjobs", "CronJob");
+        fake.serve("batch", "v1", "jobs", "Job");
+        let metadata = json!({ "name": "c", "namespace": "ns", "creationTimestamp": "2025-12-31T23:30:00Z" });
+        let spec = json!({ "schedule": "0 * * * *", "jobTemplate": {} });
+        fake.put("/apis/batch/v1/cronjobs", json!({ "metadata": metadata, "spec": spec }));
+        tokio::spawn(run(fake.context_with(&clock)));
+
+        // The hours by which the clock is set, the minutes that pass, and the number of new jobs.
+        for (hours, minutes, wanted) in [(0, 1, 1), (1, 1, 1), (-1, 1, 0), (0, 60, 0), (0, 60, 1)] {
+            clock.set(SignedDuration::from_hours(hours));
+            sleep(Duration::from_mins(minutes)).await;
+            let created = fake.requests().into_iter().filter(|it| it == "POST /apis/batch/v1/namespaces/ns/jobs");
+            assert_eq!(created.count(), wanted, "at {}", clock.timestamp());
+        }
+    }
+}

@@ -326,6 +326,8 @@ fn add_index(env: &mut Vec<EnvVar>) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::fake::Fake;
 
@@ -341,9 +343,38 @@ mod tests {
             fake.put("/api/v1/pods", json!({ "metadata": metadata }));
         }
 
-        assert!(tokio::time::timeout(std::time::Duration::from_secs(5), run(fake.context())).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_secs(5), run(fake.context())).await.is_err());
         let requests = fake.requests();
         let is_patched = |name| requests.contains(&format!("PATCH /api/v1/namespaces/ns/pods/{name}"));
         assert_eq!(["batch", "foreign"].map(is_patched), [true, false]);
+    }
+
+    /// A finished pod counts only in the status of its job, once it has lost the finalizer.
+    #[tokio::test(start_paused = true)]
+    async fn an_outdated_job_gets_no_pod() {
+        const JOBS: &str = "/apis/batch/v1/jobs";
+        for is_outdated in [false, true] {
+            let fake = Fake::new();
+            fake.serve("", "v1", "pods", "Pod");
+            fake.serve("batch", "v1", "jobs", "Job");
+            let labels = json!({ "app": "a" });
+            let template = json!({ "metadata": { "labels": labels }, "spec": { "containers": [] } });
+            let spec = json!({ "completions": 1, "selector": { "matchLabels": labels }, "template": template });
+            let mut job = json!({ "metadata": { "name": "a", "namespace": "ns" }, "spec": spec });
+            fake.put(JOBS, job.clone());
+
+            // The list of jobs comes after 10 seconds, that of pods after 12, and the watch of jobs begins after 20.
+            fake.delays(JOBS, Duration::from_secs(10));
+            fake.delays("/api/v1/pods", Duration::from_secs(12));
+            tokio::spawn(run(fake.context()));
+            tokio::time::sleep(Duration::from_secs(11)).await;
+            if is_outdated {
+                job["status"] = json!({ "succeeded": 1 });
+                fake.put(JOBS, job);
+            }
+
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            assert_eq!(fake.requests().contains(&"POST /api/v1/namespaces/ns/pods".to_owned()), !is_outdated);
+        }
     }
 }

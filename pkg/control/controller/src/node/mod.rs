@@ -7,6 +7,8 @@ pub mod lost;
 mod plan;
 pub mod silence;
 pub mod suspicion;
+#[cfg(test)]
+mod tests;
 pub mod ttl;
 
 pub(crate) use plan::is_ready;

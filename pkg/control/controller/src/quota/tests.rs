@@ -61,6 +61,24 @@ async fn a_deletion_between_the_first_count_and_the_watch_is_subtracted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_count_that_equals_an_outdated_status_is_repeated() {
+    let fake = Fake::new();
+    fake.serve("example.com", "v1", "things", "Thing");
+    fake.put(THINGS, json!({ "metadata": { "name": "a", "namespace": "ns" } }));
+    // The list of quotas comes after two seconds, and their watch begins after four.
+    fake.delays(QUOTAS, Duration::from_secs(2));
+    start(&fake, &json!({ "hard": { "count/things.example.com": "5" }, "used": { "count/things.example.com": "1" } }));
+    sleep(Duration::from_secs(3)).await;
+
+    let mut charged = fake.get(QUOTAS, "ns/q").unwrap();
+    charged["status"]["used"] = json!({ "count/things.example.com": "2" });
+    fake.put(QUOTAS, charged);
+    fake.put(THINGS, json!({ "metadata": { "name": "b", "namespace": "ns" } }));
+    fake.remove(THINGS, "ns/a");
+    tokio::time::timeout(RECOUNT / 2, until_used(&fake, "1")).await.expect("it does not wait for the recount");
+}
+
+#[tokio::test(start_paused = true)]
 async fn objects_of_a_kind_count_while_it_is_served() {
     let fake = Fake::new();
     start(&fake, &Value::Null);
