@@ -67,12 +67,13 @@ suite machine-fedora binary 15 '' 'test/machine/run --binary "$CORACLE_BINARY" -
 suite machine-lxc binary 5 '' 'test/machine/lxc --binary "$CORACLE_BINARY" && test/machine/lxc --binary "$CORACLE_BINARY" --unprivileged'
 suite machine-arm64 files 30 DIST_ARM64 'test/machine/arm64 --dist "$(dirname "$DIST_ARM64")"'
 
-suite chaos-histories binary 10 programs 'SEED=${SEED:-1-20} test/chaos/run histories --lanes 4'
+suite chaos-histories binary 3 programs 'test/chaos/run histories'
 suite chaos-kills binary 10 programs 'test/chaos/run kills'
 
 # Wrong clocks and slow disks come from a preloaded library, which cannot reach the static binary of a release.
 suite preload-scenarios source 10 programs 'test/cluster/run --preloaded'
-suite long-faults source 3 programs 'hack/test --e2e kill_loses_nothing && SEED=${SEED:-21-22} test/chaos/run histories --lanes 2'
+
+suite long-faults source 1 programs 'hack/test --e2e kill_loses_nothing'
 # These seeds have each incident once. CI plays the tenth incident of permits.
 suite chaos-clusters source 4 programs 'SEED=${SEED:-1-2} test/chaos/run clusters --lanes 2'
 suite chaos-permits source 6 programs 'SEED=${SEED:-7-15} test/chaos/run permits --lanes 3'

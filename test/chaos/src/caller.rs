@@ -77,22 +77,3 @@ impl Caller {
         None
     }
 }
-
-/// Returns an object's revision as a number.
-pub fn revision(object: &Value) -> Option<u64> {
-    object["metadata"]["resourceVersion"].as_str()?.parse().ok()
-}
-
-/// Returns the value that a client wrote into an object.
-pub fn value(object: &Value) -> Option<u64> {
-    object["metadata"]["annotations"]["value"].as_str()?.parse().ok()
-}
-
-/// Returns an object with a value. With a revision, it only replaces that version.
-pub fn object(name: &str, value: u64, revision: Option<u64>) -> String {
-    let mut metadata = serde_json::json!({ "name": name, "annotations": { "value": value.to_string() } });
-    if let Some(revision) = revision {
-        metadata["resourceVersion"] = revision.to_string().into();
-    }
-    serde_json::json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata }).to_string()
-}

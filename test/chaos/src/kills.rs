@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use histories::client::value_of;
 use histories::watch::{self, Change, Watcher};
 use hyper::Method;
 use rand::rngs::StdRng;
@@ -14,10 +15,9 @@ use testkit::Wait;
 use tokio::time::sleep;
 
 use crate::KillOptions;
-use crate::caller::{object, revision, value};
 use crate::group::Group;
 use crate::probes;
-use crate::watching::{Habits, LAST, Told, follow};
+use crate::watching::{LAST, Watchers, create_namespace};
 use crate::writers::{Load, writer};
 
 const WRITERS: usize = 64;
@@ -43,24 +43,13 @@ struct Round {
 
 /// Kills the leader as often as requested. A late recovery is slow; one that never comes, or a lost write, is wrong.
 pub async fn run(options: &KillOptions, seed: u64) -> anyhow::Result<()> {
-    let group = Arc::new(Group::start(0, 1).await?);
+    let group = Arc::new(Group::start(1).await?);
     let mut caller = group.caller(PATIENCE);
     let untouched = probes::pods(&mut caller).await?;
-    let body = r#"{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"chaos"}}"#;
-    caller.ask(Method::POST, "/api/v1/namespaces", body).await.context("a namespace")?;
-    let path = "/api/v1/namespaces/chaos/secrets";
-    let list = caller.ask(Method::GET, path, "").await.context("an empty list")?;
-    let from = revision(&list).context("a list has a revision")?;
+    let (path, from) = create_namespace(&mut caller).await?;
 
-    let load = Arc::new(Load::new(path));
-    let give_up = Arc::new(AtomicBool::new(false));
-    let watchers: Vec<_> = (0..group.voters)
-        .map(|server| {
-            let name = format!("watcher {server}");
-            let habits = Habits { name, server, restless: false, seed: seed ^ server as u64 };
-            tokio::spawn(follow(group.targets(), path.to_owned(), from, habits, give_up.clone()))
-        })
-        .collect();
+    let load = Arc::new(Load::new(&path));
+    let watchers = Watchers::start(&group, &path, from);
     let every = Duration::from_secs(1) * u32::try_from(WRITERS)? / u32::try_from(options.rate.max(1))?;
     let writers: Vec<_> =
         (0..WRITERS).map(|number| tokio::spawn(writer(load.clone(), group.caller(PATIENCE), number, every))).collect();
@@ -80,34 +69,24 @@ pub async fn run(options: &KillOptions, seed: u64) -> anyhow::Result<()> {
     for writer in writers {
         last.extend(writer.await?);
     }
-    caller.ask(Method::POST, path, &object(LAST, 1, None)).await.context("the last object")?;
-    let until = Instant::now() + LIMIT;
-    while Instant::now() < until && !watchers.iter().all(tokio::task::JoinHandle::is_finished) {
-        sleep(Duration::from_millis(50)).await;
-    }
-    give_up.store(true, Ordering::Relaxed);
-    let mut told = Vec::new();
-    for watcher in watchers {
-        told.push(watcher.await?);
-    }
-    let mut breaches = ends(&group, path, &last).await;
+    let (watchers, odd) = watchers.finish(&mut caller).await?;
+    let mut breaches = ends(&group, &path, &last).await;
+    breaches.extend(odd);
     let now = probes::containers(&mut caller).await;
     if now != untouched {
         breaches.push(format!("pods were touched: {untouched:?}, now {now:?}"));
     }
     let acks = std::mem::take(&mut *load.record.lock());
     println!(
-        "{} writes acknowledged, {:.0}/s over all; {} looked for; {} events to each of {} watchers, {} resumed",
+        "{} writes acknowledged, {:.0}/s over all; {} looked for; {} events to each of {} watchers",
         acks.acknowledged.len(),
         acks.acknowledged.len() as f64 / seconds,
         acks.looked,
-        told.first().map_or(0, |told| told.watcher.events.len()),
-        told.len(),
-        told.iter().map(|told| told.resumed).sum::<usize>(),
+        watchers.first().map_or(0, |watcher| watcher.events.len()),
+        watchers.len(),
     );
     breaches.extend(acks.violations);
-    breaches.extend(watched(&told));
-    let watchers: Vec<Watcher> = told.into_iter().map(|told| told.watcher).collect();
+    breaches.extend(watched(&watchers));
     breaches.extend(watch::violations(&watchers, &acks.acknowledged));
     judge(&rounds, breaches, options)
 }
@@ -148,7 +127,8 @@ async fn kill(group: &Group, load: &Load, number: usize) -> anyhow::Result<Round
     group.launch(leader)?;
     let is_back = async || {
         let members = group.members().await;
-        let all_vote = members.len() == group.voters && members.iter().all(|member| member.voter && member.reachable);
+        let all_vote =
+            members.len() == group.servers.len() && members.iter().all(|member| member.voter && member.reachable);
         ensure!(all_vote, "{name} is not back");
         Ok(())
     };
@@ -178,7 +158,7 @@ async fn ends(group: &Group, path: &str, last: &HashMap<String, u64>) -> Vec<Str
         let list = caller.call(server, Method::GET, path, "").await.success().unwrap_or_default();
         let items = list["items"].as_array().into_iter().flatten();
         let there: HashMap<String, u64> = items
-            .filter_map(|item| Some((item["metadata"]["name"].as_str()?.to_owned(), value(item)?)))
+            .filter_map(|item| Some((item["metadata"]["name"].as_str()?.to_owned(), value_of(item)?)))
             .filter(|(name, _)| name != LAST)
             .collect();
         let wrong = last.iter().filter(|(name, value)| there.get(*name) != Some(value)).count();
@@ -191,20 +171,12 @@ async fn ends(group: &Group, path: &str, last: &HashMap<String, u64>) -> Vec<Str
     breaches
 }
 
-/// Watchers reach the end and see each object count upwards without a gap.
-fn watched(told: &[Told]) -> Vec<String> {
+/// Watchers see each object count upwards without a gap.
+fn watched(watchers: &[Watcher]) -> Vec<String> {
     let mut breaches = Vec::new();
-    for told in told {
-        let name = &told.watcher.name;
-        if !told.whole {
-            breaches.push(format!("{name} never came to the end"));
-        }
-        if told.expired > 0 {
-            breaches.push(format!("{name} had to list again {} times", told.expired));
-        }
-        breaches.extend(told.odd.iter().map(|odd| format!("{name} was told {odd}")));
+    for Watcher { name, events, .. } in watchers {
         let mut counts: HashMap<&str, u64> = HashMap::new();
-        for event in told.watcher.events.iter().filter(|event| event.change != Change::Deleted) {
+        for event in events.iter().filter(|event| event.change != Change::Deleted) {
             let count = counts.entry(&event.object).or_default();
             if event.value != *count + 1 {
                 breaches.push(format!("{name} was told {event:?} after {count}"));

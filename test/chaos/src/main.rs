@@ -1,25 +1,20 @@
 //! Real servers that fail while clients write, read and watch, and a check of everything that these clients saw.
 //!
-//! `histories` injects random, overlapping faults and checks the clients' observations. `kills` kills the leader
+//! `histories` kills, freezes and cuts off servers, and checks the clients' observations. `kills` kills the leader
 //! repeatedly under load and measures the recovery. `clusters` breaks whole clusters with pods, and `permits` checks
 //! that protected pods never run twice meanwhile. Start reading at [`history`], [`kills`], [`clusters`] and [`permits`].
 
 mod caller;
 mod clusters;
 mod distance;
-mod faults;
 mod group;
 mod history;
 mod kills;
 mod machines;
 mod permits;
-mod plan;
-mod preload;
 mod probes;
-mod registers;
 mod seeds;
 mod timings;
-mod views;
 mod watching;
 mod writers;
 
@@ -32,8 +27,8 @@ use testkit::TestReport;
 #[derive(Parser)]
 #[command(name = "test/chaos/run", about = "Lets real servers fail under load, and checks what clients saw")]
 enum Options {
-    /// Inject random, overlapping faults: kills, pauses, partitions, slow disks, clock jumps, membership changes
-    Histories(HistoryOptions),
+    /// Kill, freeze and cut off servers, and check that clients see a linearizable history
+    Histories,
     /// Kill the leader repeatedly under steady writes
     Kills(KillOptions),
     /// Elect and write on slow disks, over a long distance, or beside busy processes
@@ -42,15 +37,6 @@ enum Options {
     Clusters(clusters::Options),
     /// Cut off and freeze machines with protected pods, and check that no pod writes after its successor
     Permits(permits::Options),
-}
-
-#[derive(clap::Args, Clone)]
-struct HistoryOptions {
-    #[command(flatten)]
-    seeds: seeds::Seeds,
-    /// Duration of the faults in each history, in seconds
-    #[arg(long, default_value_t = 60)]
-    duration: u64,
 }
 
 #[derive(clap::Args, Clone)]
@@ -77,13 +63,10 @@ fn main() -> ExitCode {
     let options = Options::parse();
     let is_parent = !seeds::is_child();
     testkit::exit_code(match &options {
-        Options::Histories(options) if is_parent => {
-            preload::wrapper().and_then(|binary| seeds::run_all(&options.seeds, &binary))
-        }
         Options::Clusters(clusters::Options { seeds, .. }) | Options::Permits(permits::Options { seeds, .. })
             if is_parent =>
         {
-            seeds::run_all(seeds, &host::binary())
+            seeds::run_all(seeds)
         }
         _ if !host::is_inside() => return host::enter(),
         _ => run(&options),
@@ -99,7 +82,10 @@ fn run(options: &Options) -> anyhow::Result<()> {
     // More threads than cores, because operations on hosts block their thread.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(8).enable_all().build()?;
     match options {
-        Options::Histories(options) => runtime.block_on(history::run(options)),
+        Options::Histories => {
+            let seed = seeds::own_seed();
+            reported(Some(seed), || runtime.block_on(history::run(seed)))
+        }
         Options::Clusters(options) => {
             runtime.block_on(seeds::run_one(async |machines, seed| clusters::play(machines, seed, options).await))
         }

@@ -1,7 +1,6 @@
 //! Plays each seed with a cluster, a process and a directory of its own.
 
 use std::num::NonZero;
-use std::path::Path;
 use std::time::Instant;
 
 use e2e::{host, hosts};
@@ -39,23 +38,27 @@ pub fn label(seed: Option<u64>) -> TestLabel {
     TestLabel { name: format!("chaos {test}{title}"), repeat: format!("{variable}test/chaos/run {}", words.join(" ")) }
 }
 
-/// Plays each seed in a process of its own, whose servers run `binary`.
-pub fn run_all(options: &Seeds, binary: &Path) -> anyhow::Result<()> {
+/// Plays each seed in a process of its own.
+pub fn run_all(options: &Seeds) -> anyhow::Result<()> {
     let seeds = testkit::chosen_seeds().unwrap_or(DEFAULT_SEED..=DEFAULT_SEED);
     let prefix = std::env::var(host::WORK_DIR).unwrap_or_else(|_| "chaos".to_owned());
     let report = TestReport::new(seeds.clone().count());
     testkit::run_in_lanes(seeds, options.lanes, |seed, lane| {
         let started = Instant::now();
         let work_dir = format!("{prefix}-{lane}");
-        let outcome = run_apart(seed, binary, &work_dir);
+        let outcome = run_apart(seed, &work_dir);
         report.add_with_logs(label(Some(seed)), started, outcome, &[host::repository().join("build").join(work_dir)]);
     });
     report.finish()
 }
 
-fn run_apart(seed: u64, binary: &Path, work_dir: &str) -> anyhow::Result<TestNotes> {
+fn run_apart(seed: u64, work_dir: &str) -> anyhow::Result<TestNotes> {
     let mut command = host::child_command(work_dir)?;
-    command.args(std::env::args_os().skip(1)).env(CHILD, "1").env(SEED, seed.to_string()).env("CORACLE_BINARY", binary);
+    command
+        .args(std::env::args_os().skip(1))
+        .env(CHILD, "1")
+        .env(SEED, seed.to_string())
+        .env("CORACLE_BINARY", host::binary());
     testkit::run_child(&mut command)
 }
 

@@ -33,7 +33,7 @@ pub struct Options {
 }
 
 pub async fn run(options: &Options) -> anyhow::Result<()> {
-    let group = Group::start(0, 0).await?;
+    let group = Group::start(0).await?;
     wait_ready(&group).await?;
     restart_with_delays(&group, options).await?;
     println!("all servers are ready {:.1?} after a common start", wait_ready(&group).await?);
@@ -96,7 +96,7 @@ async fn stays_stable(group: &Group, options: &Options) -> anyhow::Result<bool> 
     let until = Instant::now() + Duration::from_secs(options.duration);
     while times.is_empty() || Instant::now() < until {
         let begun = Instant::now();
-        let answer = caller.call(times.len() % group.voters, Method::POST, SECRETS, SECRET).await;
+        let answer = caller.call(times.len() % group.servers.len(), Method::POST, SECRETS, SECRET).await;
         failed += usize::from(answer.success().is_none());
         times.push(begun.elapsed());
         sleep(Duration::from_millis(100)).await;

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use histories::client::{object, revision_of, value_of};
 use histories::watch::Acknowledged;
 use hyper::Method;
 use parking_lot::Mutex;
 use tokio::time::{sleep, sleep_until};
 
-use crate::caller::{Answer, Caller, object, revision, value};
+use crate::caller::{Answer, Caller};
 
 /// Objects per client.
 const OBJECTS: usize = 8;
@@ -124,10 +125,10 @@ impl Writer {
         loop {
             let begun = self.load.now();
             let (method, path) = if before == 0 { (Method::POST, &self.load.path) } else { (Method::PUT, &one) };
-            let body = object(name, new, (before > 0).then_some(before));
+            let body = object(name, new, (before > 0).then_some(before)).to_string();
             match self.caller.call(self.server, method, path, body).await {
                 Answer::Said(200 | 201, body) => {
-                    let revision = revision(&body).ok_or_else(|| format!("{name}: an answer without revision"))?;
+                    let revision = revision_of(&body).ok_or_else(|| format!("{name}: an answer without revision"))?;
                     self.load.acknowledge(name, new, revision, begun);
                     return Ok(revision);
                 }
@@ -149,7 +150,7 @@ impl Writer {
         loop {
             self.turn_away().await;
             match self.caller.call(self.server, Method::GET, path, "").await {
-                Answer::Said(200, body) => match (value(&body), revision(&body)) {
+                Answer::Said(200, body) => match (value_of(&body), revision_of(&body)) {
                     (Some(value), revision) if value == new => return Ok(revision),
                     (Some(value), Some(revision)) if value + 1 == new && revision == before => return Ok(None),
                     seen => return Err(format!("{name}: {seen:?} is there, not {} or {new}", new - 1)),

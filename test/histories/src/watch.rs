@@ -14,6 +14,15 @@ pub enum Change {
     Deleted,
 }
 
+impl Change {
+    pub const ALL: [Self; 3] = [Self::Added, Self::Modified, Self::Deleted];
+
+    /// From the member `type` of an event.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().zip(["ADDED", "MODIFIED", "DELETED"]).find(|(_, own)| *own == name).map(|(it, _)| it)
+    }
+}
+
 /// A change of an object. Every write uses a unique value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
@@ -43,6 +52,41 @@ pub struct Acknowledged {
     pub revision: Option<u64>,
 }
 
+/// The answer to a list: the value of each object at a revision.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    pub revision: u64,
+    pub values: BTreeMap<String, u64>,
+}
+
+/// The revision up to which somebody has watched at each moment. What follows a hole has an unknown past.
+fn watched_until(watchers: &[Watcher]) -> u64 {
+    let mut spans = Vec::from_iter(watchers.iter().map(|watcher| (watcher.from, watcher.until)));
+    spans.sort_unstable();
+    let first = spans.first().map_or(0, |(from, _)| *from);
+    spans.into_iter().fold(first, |end, (from, until)| if from <= end { end.max(until) } else { end })
+}
+
+/// Returns a line for each list that differs from what the events up to its revision leave.
+pub fn differences(watchers: &[Watcher], listings: &[Listing]) -> Vec<String> {
+    let events = watchers.iter().flat_map(|watcher| &watcher.events);
+    let events: BTreeMap<u64, &Event> = events.map(|event| (event.revision, event)).collect();
+    let (end, mut found) = (watched_until(watchers), Vec::new());
+    for listing in listings.iter().filter(|listing| listing.revision <= end) {
+        let mut values = BTreeMap::new();
+        for (_, event) in events.range(..=listing.revision) {
+            match event.change {
+                Change::Deleted => values.remove(event.object.as_str()),
+                _ => values.insert(event.object.as_str(), event.value),
+            };
+        }
+        if !listing.values.iter().map(|(name, value)| (name.as_str(), *value)).eq(values.clone()) {
+            found.push(format!("a client got {listing:?}, but the watchers were told {values:?}"));
+        }
+    }
+    found
+}
+
 /// Returns a line for each error.
 pub fn violations(watchers: &[Watcher], writes: &[Acknowledged]) -> Vec<String> {
     let mut found = Vec::new();
@@ -60,6 +104,7 @@ pub fn violations(watchers: &[Watcher], writes: &[Acknowledged]) -> Vec<String> 
     for watcher in watchers {
         gaps(watcher, &truth, &mut found);
     }
+    truth.split_off(&(watched_until(watchers) + 1));
     impossible_changes(&truth, &mut found);
     found
 }
@@ -191,5 +236,22 @@ mod tests {
             let found = violations(&[watcher("one", truth())], &[lost]);
             assert!(found.len() == 1 && found[0].contains("acknowledged"), "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_list_has_what_the_events_leave_unless_nobody_has_watched() {
+        let listing = |revision, value: Option<u64>| {
+            [Listing { revision, values: value.map(|value| ("a".to_owned(), value)).into_iter().collect() }]
+        };
+        let whole = [watcher("one", truth())];
+        for (revision, value, count) in
+            [(14, Some(2), 0), (15, None, 0), (14, Some(1), 1), (15, Some(2), 1), (16, None, 1)]
+        {
+            assert_eq!(differences(&whole, &listing(revision, value)).len(), count, "{value:?} at {revision}");
+        }
+
+        let before = Watcher { until: 12, ..watcher("before", truth()[..2].to_vec()) };
+        let with_hole = [before, Watcher { from: 15, ..watcher("after", truth()[3..].to_vec()) }];
+        assert_eq!([differences(&with_hole, &listing(15, None)), violations(&with_hole, &[])], [[""; 0]; 2]);
     }
 }

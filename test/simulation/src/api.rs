@@ -82,13 +82,6 @@ impl Api {
         parse(&in_time(client::raw::send(&self.0, method, path, body).text()).await?)
     }
 
-    /// Server-side apply.
-    pub async fn apply(&self, path: &str, object: &Value) -> Answer<()> {
-        let request = Request::patch(format!("{path}?fieldManager=user&force=true"));
-        let request = request.header("content-type", "application/apply-patch+yaml").body(object.to_string().into());
-        in_time(client::request::<()>(&self.0, request.expect("a valid request")).unread()).await
-    }
-
     pub async fn watch(&self, path: &str) -> Answer<Lines<impl AsyncBufRead + use<>>> {
         let request = Request::get(path).body(Vec::new()).expect("a valid request");
         Ok(in_time(self.0.request_stream(request)).await?.lines())

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display};
 
+use histories::watch::Change;
 use simulated_kernel::Mishap;
 
 use crate::history::{LogText, Record};
 use crate::kinds::Act;
-use crate::kinds::Fault;
+use crate::kinds::{Fault, Story};
 use crate::plan::Form;
 
 /// Begins a line on the standard error of a seed's process. The rest of it names what was reached.
@@ -47,7 +48,8 @@ impl Coverage {
     pub fn new() -> Self {
         let (faults, acts, forms) = (names(Fault::ALL), names(Act::all()), names(Form::ALL));
         let all = [faults, acts, forms, names(Mishap::ALL), names(Success::ALL), names(LogText::ALL)].concat();
-        Self(all.into_iter().map(|name| (name, 0)).collect())
+        let of_users = [names(Story::ALL), names(Change::ALL)].concat();
+        Self(all.into_iter().chain(of_users).map(|name| (name, 0)).collect())
     }
 
     /// Returns whether the line is one of [`reach`].

@@ -14,10 +14,12 @@ use crate::api::Api;
 use crate::clients::{Clients, Observations};
 use crate::cluster::Cluster;
 use crate::history::Happening;
-use crate::plan::{Plan, Round};
+use crate::kinds::Story;
+use crate::plan::{GROUP, Plan, Round};
 use crate::planted::PlantedBug;
 use crate::random::seeded;
-use crate::{coverage, faults, ledger, ledger_writer, rules, stories};
+use crate::stories::Stories;
+use crate::{coverage, faults, ledger, ledger_writer, rules};
 
 /// For each phase. A run that needs more hangs.
 const PHASE_LIMIT: Duration = Duration::from_mins(10);
@@ -47,22 +49,27 @@ pub async fn play(cluster: &Rc<Cluster>, plan: &Plan, seed: u64) -> Result<()> {
 
     let api = Api::of_servers(plan.form.servers(), "admin")?;
     ledger::create_namespace(&api).await?;
-    stories::begin(&api).await?;
+    let stories = Stories::begin(cluster, &Story::deal(seed), seed).await?;
 
     for (number, round) in plan.rounds.iter().enumerate() {
         cluster.history.note("director", &format!("round {number}: {round:?}"));
         let clients = Clients::start(cluster, &api, number).await?;
         let seed = seeded((seed, number)).random();
         let violations = tokio::select! {
-            violations = play_round(cluster, &api, &clients, round, seed) => violations?,
+            violations = play_round(cluster, &api, &clients, &stories, round, seed) => violations?,
             () = clients.watch(seed) => unreachable!("watchers go on"),
         };
 
         if !violations.is_empty() {
             violations.iter().for_each(|violation| eprintln!("{violation}"));
-            break;
+            return Ok(());
         }
         cluster.history.add("director", Happening::RoundEnded);
+    }
+
+    // Only the first seed of a group is short enough to wait.
+    for violation in rules::judge_end(cluster, &api, &stories, seed.is_multiple_of(GROUP)).await {
+        eprintln!("{violation}");
     }
     Ok(())
 }
@@ -71,16 +78,11 @@ async fn play_round(
     cluster: &Cluster,
     api: &Api,
     clients: &Clients<'_>,
+    stories: &Stories<'_>,
     round: &Round,
     seed: u64,
 ) -> Result<Vec<String>> {
-    let users = async {
-        tokio::join!(
-            clients.work(seed),
-            ledger_writer::keep(cluster, seed),
-            stories::play(api, seeded((seed, "stories")))
-        )
-    };
+    let users = async { tokio::join!(clients.work(seed), ledger_writer::keep(cluster, seed), stories.play()) };
     let before_fork = tokio::select! {
         outcome = timeout(PHASE_LIMIT, cause_trouble(cluster, clients, round, seed)) => {
             outcome.context("an administrator's task does not end")??
@@ -89,7 +91,7 @@ async fn play_round(
     };
 
     cluster.history.note("director", "the faults are over");
-    Ok(rules::judge_outcome(cluster, api, clients, before_fork).await)
+    Ok(rules::judge_outcome(cluster, api, clients, stories, before_fork).await)
 }
 
 /// If the history of the cluster has forked, this returns what the clients had seen before the act.

@@ -1,4 +1,4 @@
-//! The kinds of faults, and of the administrator's acts.
+//! The kinds of faults, of the administrator's acts, and of the users' stories.
 
 use std::fmt;
 
@@ -91,4 +91,34 @@ impl fmt::Debug for Act {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?}{}", self.kind, if self.has_kill { " with a kill" } else { "" })
     }
+}
+
+/// What a user does meanwhile. Each has a file in [`crate::stories`].
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
+pub enum Story {
+    Workloads,
+    Budgets,
+    Claims,
+    Endpoints,
+    Garbage,
+    Jobs,
+    LostNodes,
+    Namespaces,
+    Quotas,
+    Room,
+}
+
+impl Story {
+    pub const ALL: [Self; 10] = [
+        Self::Workloads,
+        Self::Budgets,
+        Self::Claims,
+        Self::Endpoints,
+        Self::Garbage,
+        Self::Jobs,
+        Self::LostNodes,
+        Self::Namespaces,
+        Self::Quotas,
+        Self::Room,
+    ];
 }

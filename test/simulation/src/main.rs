@@ -12,6 +12,7 @@ mod cluster;
 mod coverage;
 mod director;
 mod disks;
+mod doubts;
 mod faults;
 mod history;
 mod host;

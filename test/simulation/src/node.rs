@@ -9,6 +9,7 @@ use anyhow::Result;
 use apimachinery::meta::ObjectExt as _;
 use failover::permit::protocol::{DURATION, READ_EVERY, TIMER};
 use failover::permit::{FencingMethod, PermitRecord, PermitState, RECORD};
+use failover::spare::SPARE_FOR;
 use fake_kubelet::Report;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -18,6 +19,11 @@ use crate::host::name_of;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 const RENEW_EVERY: Duration = Duration::from_secs(10);
+pub const CORES: usize = 4;
+/// A pod with this annotation is not ready.
+pub const SICK: &str = "sick";
+/// Begins the line about a pod that does not belong on its node.
+pub const REFUSED: &str = "refusing the pod";
 
 #[derive(Debug, PartialEq)]
 pub enum PodReport<'a> {
@@ -100,6 +106,24 @@ fn asks_for_permit(pod: &Value) -> bool {
     pod["metadata"]["annotations"][failover::choice::ANNOTATION] == "permit"
 }
 
+fn has_ended(pod: &Value) -> bool {
+    ["Succeeded", "Failed"].contains(&pod.str_at("status/phase"))
+}
+
+fn cores_of(pod: &Value) -> usize {
+    pod["spec"]["containers"][0].str_at("resources/requests/cpu").parse().unwrap_or(0)
+}
+
+/// Why the scheduler should not have sent a new pod to the node of these pods.
+fn objection(pod: &Value, pods: &[Value]) -> Option<&'static str> {
+    let original = &pod["metadata"]["annotations"][SPARE_FOR];
+    if pods.iter().any(|other| original == other.name() && !other.is_deleting()) {
+        return Some("its original is here");
+    }
+    let used: usize = pods.iter().filter(|other| !has_ended(other)).map(cores_of).sum();
+    (cores_of(pod) > 0 && used > CORES).then_some("the node is full")
+}
+
 impl FakeNode {
     /// The pods are read after the Node, so a pod that was fenced before that is not among them.
     async fn sync(&mut self) -> Answer<()> {
@@ -111,7 +135,7 @@ impl FakeNode {
 
         let mut addresses = BTreeSet::from_iter(pods.iter().map(|pod| pod.str_at("status/podIP").to_owned()));
         for pod in &pods {
-            self.tend(pod, &mut addresses).await?;
+            self.tend(pod, &pods, &mut addresses).await?;
         }
         Ok(())
     }
@@ -140,7 +164,7 @@ impl FakeNode {
     }
 
     async fn keep_node(&self) -> Answer {
-        let room = json!({ "cpu": "4", "memory": "8Gi", "pods": "110" });
+        let room = json!({ "cpu": CORES.to_string(), "memory": "8Gi", "pods": "110" });
         let ready =
             json!({ "type": "Ready", "status": "True", "lastHeartbeatTime": format!("{:.0}", jiff::Timestamp::now()) });
         let status = json!({ "capacity": room, "allocatable": room, "conditions": [ready], "nodeInfo": { "bootID": self.boot } });
@@ -196,19 +220,26 @@ impl FakeNode {
         Ok(())
     }
 
-    async fn tend(&mut self, pod: &Value, addresses: &mut BTreeSet<String>) -> Answer<()> {
+    async fn tend(&mut self, pod: &Value, pods: &[Value], addresses: &mut BTreeSet<String>) -> Answer<()> {
         if self.arrived.insert(pod.uid().to_owned()) {
             println!("arrived {} {}", pod.uid(), pod.name());
         }
 
         let path = fake_kubelet::path(pod);
         let mut report = Report::after_start(pod["spec"]["restartPolicy"].as_str());
-        let has_ended = ["Succeeded", "Failed"].contains(&pod.str_at("status/phase"));
+        report.is_sick = pod["metadata"]["annotations"][SICK].is_string();
+        let is_reported =
+            has_ended(pod) || pod["status"]["phase"] == report.phase() && is_ready(pod) == report.is_ready();
         let may_run = !asks_for_permit(pod) || self.permitted.contains_key(pod.uid());
         let is_held = pod["metadata"]["deletionGracePeriodSeconds"] == 0 && !pod.finalizers().is_empty();
         let answer = if pod.is_deleting() && !is_held {
             self.api.send("DELETE", &path, &fake_kubelet::removal(pod)).await
-        } else if !pod.is_deleting() && !has_ended && !is_ready(pod) && may_run {
+        } else if !pod.is_deleting() && !is_reported && may_run {
+            if let Some(reason) = objection(pod, pods).filter(|_| pod["status"]["phase"] == "Pending") {
+                println!("{REFUSED} {}: {reason}", pod.name());
+                report.exit_code = Some(1);
+            }
+
             let mut free = (2..255).map(|last| format!("10.42.{}.{last}", self.number));
             let known = pod["status"]["podIP"].as_str().map(str::to_owned);
             report.address = known.or_else(|| free.find(|address| addresses.insert(address.clone())));

@@ -1,6 +1,6 @@
 //! What a seed plays: the form of its cluster, and its rounds of faults. It depends on nothing but the seed.
 //!
-//! Acts, forms and kinds of faults are dealt like cards, so that each group of five seeds has all of them.
+//! Acts, forms, stories and kinds of faults are dealt like cards, so that each group of five seeds has all of them.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use rand::Rng as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use crate::kinds::Fault;
-use crate::kinds::{Act, ActKind};
+use crate::kinds::{Act, ActKind, Story};
 use crate::random::seeded;
 
 /// The first seed of a group has one long round without an act. The others share the acts.
@@ -101,6 +101,16 @@ impl Plan {
     }
 }
 
+impl Story {
+    /// Each seed gets two, and the workloads, whose pods the rule for permits needs.
+    pub fn deal(seed: u64) -> [Self; 3] {
+        let [workloads, mut cards @ ..] = Self::ALL;
+        cards.shuffle(&mut seeded((seed / GROUP, "stories")));
+        let place = (seed % GROUP) as usize;
+        [workloads, cards[place], cards[(place + GROUP as usize) % cards.len()]]
+    }
+}
+
 impl Act {
     pub fn all() -> impl Iterator<Item = Self> {
         ActKind::ALL.into_iter().flat_map(|kind| [false, true].map(|has_kill| Self { kind, has_kill }))
@@ -120,5 +130,7 @@ mod tests {
         let faults = Vec::from_iter(plans.iter().flat_map(|plan| &plan.rounds).flat_map(|round| &round.faults));
         assert!(Fault::ALL.iter().all(|fault| faults.contains(&fault)), "{faults:?}");
         assert!(Form::ALL.iter().all(|form| plans.iter().any(|plan| plan.form == *form)));
+        let stories = Vec::from_iter((7 * GROUP..8 * GROUP).flat_map(Story::deal));
+        assert!(Story::ALL.iter().all(|story| stories.contains(story)), "{stories:?}");
     }
 }

@@ -10,9 +10,8 @@ use std::time::Duration;
 use anyhow::Result;
 use apimachinery::meta::ObjectExt as _;
 use futures::future::join_all;
-use histories::order::Dated;
-use histories::register::Operation;
-use histories::watch::{Acknowledged, Watcher};
+use histories::client::Record;
+use histories::watch::Watcher;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -22,15 +21,12 @@ use crate::cluster::Cluster;
 use crate::random::seeded;
 
 const REGISTER_CLIENTS: u32 = 2;
-const WATCHERS: usize = 2;
+const REGISTERS: usize = 2;
+pub const WATCHERS: usize = 2;
 
 #[derive(Clone, Default)]
 pub struct Observations {
-    /// The operations of each register, by its name.
-    pub registers: std::collections::BTreeMap<String, Vec<Operation>>,
-    pub revisions: Vec<Dated>,
-    /// The writes to registers.
-    pub writes: Vec<Acknowledged>,
+    pub record: Record,
     pub watchers: Vec<Watcher>,
     /// Each server that did not know a namespace after its creation, with that namespace.
     pub denied_namespaces: Vec<(String, String)>,
@@ -42,28 +38,26 @@ pub struct Clients<'a> {
     namespace: String,
     /// The revision before the first register.
     first_revision: u64,
-    /// Orders the starts and ends of operations, and gives each write its own value.
+    /// Gives each new namespace its own name.
     counter: Cell<u64>,
     pub seen: RefCell<Observations>,
 }
 
 fn revision_of(object: &Value) -> u64 {
-    object.resource_version().parse().expect("a revision")
+    histories::client::revision_of(object).expect("a revision")
 }
 
 impl<'a> Clients<'a> {
     pub async fn start(cluster: &'a Cluster, api: &Api, round: usize) -> Result<Self> {
         let namespace = json!({ "metadata": { "name": format!("clients-{round}") } });
         let namespace = api.send("POST", "/api/v1/namespaces", &namespace).await?;
-        let clients = Self {
+        Ok(Self {
             cluster,
             namespace: namespace.name().to_owned(),
             first_revision: revision_of(&namespace),
             counter: Cell::default(),
-            seen: RefCell::default(),
-        };
-        clients.create_registers(api).await?;
-        Ok(clients)
+            seen: RefCell::new(Observations { record: Record::new(REGISTERS), ..Observations::default() }),
+        })
     }
 
     /// Never returns.

@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use futures::StreamExt as _;
+use histories::client::{LABEL, value_of};
 use histories::watch::{Change, Event, Watcher};
 use rand::rngs::StdRng;
+use tokio::time::timeout;
 
-use super::registers::{LABEL, value_of};
 use super::{Clients, revision_of};
 use crate::api::{Answer, Api, ApiFailure};
 
 const PAUSE: Duration = Duration::from_secs(2);
 const SECONDS: u64 = 10;
+/// A server that has lost its power does not end the watch.
+const LIMIT: Duration = Duration::from_secs(SECONDS + 2);
 
 impl Clients<'_> {
     /// After 410, a client has to list again. It then counts as another watcher.
@@ -20,7 +23,7 @@ impl Clients<'_> {
         let mut position = self.add_watcher(number, self.first_revision);
         loop {
             let api = self.next_server(PAUSE, &mut random).await;
-            if self.watch_once(api, position).await.is_err_and(|failure| failure.is(410))
+            if matches!(timeout(LIMIT, self.watch_once(api, position)).await, Ok(Err(failure)) if failure.is(410))
                 && let Ok(list) = api.get(&self.maps()).await
             {
                 position = self.add_watcher(number, revision_of(&list));
@@ -44,13 +47,10 @@ impl Clients<'_> {
             // A connection may end within a line.
             let Ok(event) = apimachinery::tree::parse_text(&line) else { break };
             let map = &event["object"];
-            let change = match event.str_at("type") {
-                "ADDED" => Some(Change::Added),
-                "MODIFIED" => Some(Change::Modified),
-                "DELETED" => Some(Change::Deleted),
-                "BOOKMARK" => None,
-                _ => return Err(ApiFailure::Status { code: map.i64_at("code").unwrap_or(0) as u16, message: line }),
-            };
+            let change = Change::named(event.str_at("type"));
+            if change.is_none() && event["type"] != "BOOKMARK" {
+                return Err(ApiFailure::Status { code: map.i64_at("code").expect("an error") as u16, message: line });
+            }
 
             let revision = revision_of(map);
             let watcher = &mut self.seen.borrow_mut().watchers[position];
@@ -59,7 +59,7 @@ impl Clients<'_> {
                 change,
                 object: map.name().into(),
                 revision,
-                value: value_of(map),
+                value: value_of(map).expect("a value"),
             }));
         }
         Ok(())

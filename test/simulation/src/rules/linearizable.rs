@@ -3,12 +3,7 @@
 use crate::clients::Observations;
 
 pub fn violations(seen: &Observations) -> Vec<String> {
-    let mut found = histories::order::violations(&seen.revisions);
-    for (name, operations) in &seen.registers {
-        if let Err(unexplained) = histories::register::check(operations) {
-            found.push(format!("in the register {name}, no order explains {:?}", unexplained.operation));
-        }
-    }
+    let mut found = seen.record.violations();
     for (server, namespace) in &seen.denied_namespaces {
         found.push(format!("{server} did not find the namespace {namespace} after its creation"));
     }

@@ -9,6 +9,7 @@ pub mod no_panic;
 mod one_leader;
 mod one_restart;
 mod permits;
+mod pods_fit;
 mod settles;
 pub mod stands_back;
 mod watches;
@@ -17,6 +18,7 @@ use crate::api::Api;
 use crate::clients::{Clients, Observations};
 use crate::cluster::Cluster;
 use crate::history::{Record, timelines};
+use crate::stories::Stories;
 
 /// The first lines of a rule say enough.
 const LINES_MAX: usize = 3;
@@ -39,6 +41,7 @@ pub fn judge_history(records: &[Record]) -> Vec<String> {
             ("one_restart", one_restart::violations(records)),
             ("bound_once", bound_once::violations(records)),
             ("permits", permits::violations(records)),
+            ("pods_fit", pods_fit::violations(records)),
         ]));
     }
     lines
@@ -54,9 +57,10 @@ pub async fn judge_outcome(
     cluster: &Cluster,
     api: &Api,
     clients: &Clients<'_>,
+    stories: &Stories<'_>,
     before_fork: Option<Observations>,
 ) -> Vec<String> {
-    let unsettled = named([("settles", as_lines(settles::check(cluster, api).await))]);
+    let unsettled = named([("settles", as_lines(settles::check(cluster, api, stories).await))]);
     if !unsettled.is_empty() {
         return unsettled;
     }
@@ -67,7 +71,7 @@ pub async fn judge_outcome(
     ]);
     if before_fork.is_none() {
         lines.extend(named([
-            ("linearizable", as_lines(clients.read_all_registers().await.map_err(Into::into))),
+            ("linearizable", as_lines(clients.read_all_registers().await)),
             ("watches", as_lines(watches::wait_for_newest(clients).await)),
         ]));
     }
@@ -75,4 +79,10 @@ pub async fn judge_outcome(
     let seen = before_fork.unwrap_or_else(|| clients.seen.borrow().clone());
     lines.extend(named([("watches", watches::gaps(&seen)), ("linearizable", linearizable::violations(&seen))]));
     lines
+}
+
+/// The rules for the time after the last round.
+pub async fn judge_end(cluster: &Cluster, api: &Api, stories: &Stories<'_>, waits: bool) -> Vec<String> {
+    let afterwards = if waits { settles::check_afterwards(cluster, api, stories).await } else { Ok(()) };
+    named([("settles", as_lines(afterwards)), ("stories", as_lines(stories.finish().await))])
 }

@@ -1,35 +1,52 @@
-//! Soon after the last fault, all servers and nodes are ready, and each application is as its spec says.
+//! Soon after the last fault, all servers and nodes are ready, and each story's objects are as their specs say. Then they
+//! stay so.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use apimachinery::meta::ObjectExt as _;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::api::Api;
 use crate::cluster::Cluster;
 use crate::host::NODES;
 use crate::node::is_ready;
-use crate::stories::WORKLOADS;
+use crate::stories::Stories;
 
 const LIMIT: Duration = Duration::from_mins(2);
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The time of the loops' timers that recount and retry.
+const AFTERWARDS: Duration = Duration::from_secs(30);
 
-pub async fn check(cluster: &Cluster, api: &Api) -> Result<()> {
+pub async fn check(cluster: &Cluster, api: &Api, stories: &Stories<'_>) -> Result<()> {
     let begun = Instant::now();
     loop {
         sleep(LOOK_EVERY).await;
         let outcome = async {
             check_machines(cluster, api).await?;
-            check_applications(api).await
+            stories.check().await
         };
         match outcome.await {
             Err(error) if begun.elapsed() < LIMIT => cluster.history.note("director", &format!("not yet: {error:#}")),
             outcome => return outcome,
         }
     }
+}
+
+/// While nobody changes anything, no pod comes or goes.
+pub async fn check_afterwards(cluster: &Cluster, api: &Api, stories: &Stories<'_>) -> Result<()> {
+    check(cluster, api, stories).await?;
+    let before = pod_uids(api).await?;
+    sleep(AFTERWARDS).await;
+
+    let after = pod_uids(api).await?;
+    ensure!(before == after, "afterwards, {:?} came and {:?} went", &after - &before, &before - &after);
+    stories.check().await.context("afterwards")
+}
+
+async fn pod_uids(api: &Api) -> Result<BTreeSet<String>> {
+    Ok(api.list("/api/v1/pods").await?.iter().map(|pod| format!("{} {}", pod.name(), pod.uid())).collect())
 }
 
 async fn check_machines(cluster: &Cluster, api: &Api) -> Result<()> {
@@ -41,7 +58,8 @@ async fn check_machines(cluster: &Cluster, api: &Api) -> Result<()> {
     let nodes = api.list("/api/v1/nodes").await?;
     ensure!(nodes.len() == NODES.len(), "there are {} nodes", nodes.len());
     for node in &nodes {
-        ensure!(is_ready(node) && node.array_at("spec/taints").is_empty(), "{} takes no pods", node.name());
+        let cordons = usize::from(node["spec"]["unschedulable"] == true);
+        ensure!(is_ready(node) && node.array_at("spec/taints").len() == cordons, "{} takes no pods", node.name());
     }
 
     // A restart for a setting may still be due.
@@ -49,64 +67,5 @@ async fn check_machines(cluster: &Cluster, api: &Api) -> Result<()> {
     for server in report.array_at("servers") {
         ensure!(server.array_at("pending").is_empty() && server["problem"].is_null(), "settings: {server}");
     }
-    Ok(())
-}
-
-async fn check_applications(api: &Api) -> Result<()> {
-    let pods = api.list("/api/v1/pods").await?;
-    let namespaces = api.list("/api/v1/namespaces").await?;
-    for object in pods.iter().chain(&namespaces) {
-        ensure!(!object.is_deleting(), "{} is still being deleted", object.name());
-    }
-
-    let mut owned = 0;
-    for workload in WORKLOADS {
-        for object in api.list(&format!("/apis/{}/v1/{}", workload.group, workload.plural)).await? {
-            let own = pods_of(&object, &pods);
-            owned += own.len();
-            check_workload(workload.kind, &object, &own)
-                .with_context(|| format!("{}/{}", object.namespace(), object.name()))?;
-        }
-    }
-    ensure!(owned == pods.len(), "{} pods have lost their workload", pods.len() - owned);
-
-    let slices = api.list("/apis/discovery.k8s.io/v1/endpointslices").await?;
-    for service in api.list("/api/v1/services").await?.iter().filter(|it| it["spec"]["selector"].is_object()) {
-        let own = slices.iter().filter(|slice| slice.namespace() == service.namespace());
-        let endpoints = own.flat_map(|slice| slice.array_at("endpoints"));
-        let listed = BTreeSet::from_iter(endpoints.filter_map(|endpoint| endpoint["addresses"][0].as_str()));
-        let wanted = BTreeSet::from_iter(pods_of(service, &pods).into_iter().map(|pod| pod.str_at("status/podIP")));
-        ensure!(listed == wanted, "the Service in {} leads to {listed:?}, not {wanted:?}", service.namespace());
-    }
-    Ok(())
-}
-
-fn pods_of<'a>(object: &Value, pods: &'a [Value]) -> Vec<&'a Value> {
-    let is_own =
-        |pod: &&Value| pod.namespace() == object.namespace() && pod.str_at("metadata/labels/app") == object.name();
-    pods.iter().filter(is_own).collect()
-}
-
-fn check_workload(kind: &str, object: &Value, pods: &[&Value]) -> Result<()> {
-    let status = &object["status"];
-    ensure!(!object.is_deleting(), "it is still being deleted");
-    if kind == "Job" {
-        ensure!(status["completionTime"].is_string(), "it is not complete: {status}");
-        ensure!(pods.iter().all(|pod| pod.finalizers().is_empty()), "it keeps the finalizer of a pod");
-        return Ok(());
-    }
-
-    let wanted = object.i64_at("spec/replicas").unwrap_or(NODES.len() as i64);
-    let image = |spec: &Value| spec["containers"][0]["image"].clone();
-    let works = |pod: &&&Value| is_ready(pod) && image(&pod["spec"]) == image(&object["spec"]["template"]["spec"]);
-    let (all, working) = (pods.len() as i64, pods.iter().filter(works).count() as i64);
-    ensure!((all, working) == (wanted, wanted), "{working} of {all} pods work, and it wants {wanted}");
-
-    let available =
-        object.i64_at(if kind == "DaemonSet" { "status/numberAvailable" } else { "status/availableReplicas" });
-    ensure!(
-        available.unwrap_or(0) == wanted && status["observedGeneration"] == object.generation(),
-        "its status is {status}"
-    );
     Ok(())
 }
