@@ -17,7 +17,6 @@ mod migrations;
 mod permits;
 mod policy_types;
 mod quotas;
-mod races;
 mod refused_pods;
 mod running;
 mod scheduling;

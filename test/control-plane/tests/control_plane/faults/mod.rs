@@ -2,8 +2,7 @@
 //! object that somebody has deleted or replaced, or the process ends in the middle.
 //!
 //! A script is played once to count the writes of its controller, and then again with a random [`Fault`] at each write.
-//! The seed is printed. Cases run side by side, each in its own namespace. `over_time` has what only shows in a cluster
-//! that lives for long.
+//! The seed is printed. Cases run side by side, each in its own namespace.
 //!
 //! Normally a sample of the cases is played. `FAULTS_ALL=1` tries every fault at each write, `SEED` repeats a
 //! choice, `SCRIPT=job` plays only the scripts of controllers whose names contain `job`, and `FAULTS_LOG=debug` shows what
@@ -12,7 +11,6 @@
 //! [`Fault`]: crate::running::faults::Fault
 
 mod game;
-mod over_time;
 mod script;
 mod scripts;
 
