@@ -114,13 +114,15 @@ async fn confirm_old_tokens(admin: &AdminOptions) -> anyhow::Result<()> {
     if !answers(&report).any(|server| server.has_previous_service_keys) {
         return Ok(());
     }
-    let Some(rotated) = answers(&report).filter_map(|server| server.service_key_since).max() else {
+    let now = Timestamp::now();
+    let Some(rotated) = answers(&report).filter_map(|server| rotation::old_tokens::rotated_at(server, now)).max()
+    else {
         eprintln!("warning: the servers run an earlier version, so pods were not checked for old tokens");
         return Ok(());
     };
 
     let client = admin::connect(admin).await?;
-    let mut holders = rotation::old_tokens::find(&client, rotated.cast_signed(), Timestamp::now().as_second()).await?;
+    let mut holders = rotation::old_tokens::find(&client, rotated, now.as_second()).await?;
     if holders.is_empty() {
         return Ok(());
     }

@@ -1,11 +1,13 @@
 //! Finds the pods and Secrets that may still hold a ServiceAccount token of an earlier key.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::stored_time::is_in_future;
+use apimachinery::stored_time::{credible, is_in_future};
 use client::{Client, percent_encode, raw};
 use futures::future::BoxFuture;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
+
+use crate::server::ServerReport;
 
 const LISTS: [(&str, &str); 2] = [
     ("Pod", "/api/v1/pods?limit=500&fieldSelector=status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!="),
@@ -20,6 +22,25 @@ pub struct OldTokenHolder {
     pub name: String,
     /// When it has a new token at the latest, in Unix seconds. Nothing renews the token in a Secret.
     pub renewed_by: Option<i64>,
+}
+
+fn time_of(second: u64) -> Timestamp {
+    Timestamp::from_second(second.cast_signed()).unwrap_or(Timestamp::MAX)
+}
+
+/// The value of [`ServerReport::service_key_age`].
+pub(crate) fn key_age(since: u64, now: Timestamp) -> u64 {
+    now.duration_since(credible(time_of(since), now)).as_secs().max(0).cast_unsigned()
+}
+
+/// The time since which a server has signed with the present key, in Unix seconds. The age counts only if the date is in the
+/// future, because it may be much too low.
+pub fn rotated_at(server: &ServerReport, now: Timestamp) -> Option<i64> {
+    let since = server.service_key_since?;
+    Some(match server.service_key_age {
+        Some(age) if is_in_future(time_of(since), now) => now.as_second().saturating_sub_unsigned(age),
+        _ => since.cast_signed(),
+    })
 }
 
 /// The present key has signed all tokens since `rotated`. Both times are in Unix seconds.
@@ -69,6 +90,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_key_from_the_future_counts_from_its_first_report() {
+        let rotated = |since, on_server, here| {
+            let (service_key_since, service_key_age) = (Some(since), Some(key_age(since, time_of(on_server))));
+            rotated_at(&ServerReport { service_key_since, service_key_age, ..ServerReport::default() }, time_of(here))
+        };
+        assert_eq!([1000, 5000].map(|now| rotated(9_000_000, now, now)), [Some(1000); 2]);
+        assert_eq!(rotated(8000, 1000, 8100), Some(8000), "the server's clock is the wrong one");
+    }
 
     #[test]
     fn a_pod_holds_an_old_token_until_its_kubelet_must_have_renewed_it() {

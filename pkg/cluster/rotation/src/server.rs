@@ -9,6 +9,7 @@ use auth::authn::join_token;
 use bytes::Bytes;
 use component_base::task::spawn_blocking;
 use futures::future::join_all;
+use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 use pki::renewal::ServerCertificates;
 use pki::{CaRole, JoinToken, KeySet, Pki};
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 use storage::{Member, Storage};
 
 use crate::inspection::ServerInspection;
-use crate::{Error, Progress};
+use crate::{Error, Progress, old_tokens};
 
 /// For a report, which waits for no write.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,6 +56,8 @@ pub struct ServerReport {
     pub has_previous_service_keys: bool,
     /// When the server got the key that signs tokens, in Unix seconds. Earlier versions do not say.
     pub service_key_since: Option<u64>,
+    /// The seconds for which the server has surely had that key, even if a fast clock has dated it. Version 0.5.0 does not say.
+    pub service_key_age: Option<u64>,
     /// The ID of the last key in the server's key file. Earlier versions do not say.
     pub newest_file_key: Option<String>,
     /// The ID of the key that encrypts Secrets.
@@ -156,6 +159,7 @@ impl RotationServer {
             is_replacing_authorities: keys.has_next_authorities() || keys.has_previous_authorities(),
             has_previous_service_keys: keys.has_previous_service_keys(),
             service_key_since: written.map(|since| since.as_secs()),
+            service_key_age: written.map(|since| old_tokens::key_age(since.as_secs(), Timestamp::now())),
             newest_file_key: self.pki.newest_own_key().ok().flatten().map(|key| key.id().to_owned()),
             secrets_key: keys.secrets_key().map(|(id, _)| id.to_owned()),
             is_key_from_file: keys.secrets_key().is_some_and(|(_, is_own)| is_own),

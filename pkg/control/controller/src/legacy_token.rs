@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::stored_time::credible;
 use client::{Api, Store, WatchScope, WorkQueue};
-use jiff::ToSpan as _;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use serde_json::{Value, json};
@@ -46,7 +47,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     });
     let mut tasks = ControllerTasks::new();
     tasks.work_with(NAME, &queue, 1, &controller, |controller, ()| async move {
-        controller.sync(controller.context.now().to_zoned(TimeZone::UTC).date()).await
+        controller.sync(controller.context.now()).await
     });
     tasks.run(&context).await
 }
@@ -58,20 +59,35 @@ enum LegacyTokenAction {
     Delete,
 }
 
-/// `limit` is the day a year ago. Only tokens that the account lists were created by themselves.
-fn find_action(secret: &Secret, account: Option<&ServiceAccount>, limit: Date) -> Option<LegacyTokenAction> {
+fn day_of(time: Timestamp) -> Date {
+    time.to_zoned(TimeZone::UTC).date()
+}
+
+fn year_ago(now: Timestamp) -> Date {
+    day_of(now).saturating_sub(YEAR_DAYS.days())
+}
+
+/// Whether a year has passed since this day, or since the controller first saw it in the future.
+fn is_over_a_year_ago(day: Date, now: Timestamp) -> bool {
+    day.to_zoned(TimeZone::UTC).is_ok_and(|start| day_of(credible(start.timestamp(), now)) < year_ago(now))
+}
+
+/// Only tokens that the account lists were created by themselves.
+fn find_action(secret: &Secret, account: Option<&ServiceAccount>, now: Timestamp) -> Option<LegacyTokenAction> {
     let label = |name: &str| secret.metadata.labels.as_ref().and_then(|labels| labels.get(name));
-    let created = secret.metadata.creation_timestamp.as_ref()?.0.to_zoned(TimeZone::UTC).date();
+    let created = day_of(secret.metadata.creation_timestamp.as_ref()?.0);
     // A day that cannot be read says nothing about the last use.
     let last_used = label(LAST_USED).map(|day| day.parse::<Date>()).transpose().ok()?;
     let mut listed = account?.secrets.iter().flatten().filter_map(|secret| secret.name.as_ref());
     let is_listed = listed.any(|name| Some(name) == secret.metadata.name.as_ref());
-    if created >= limit || last_used.is_some_and(|day| day >= limit) || !is_listed {
+    // The API server records no use before the recorded one, so a day in the future may hide daily uses.
+    let may_be_used = last_used.is_some_and(|day| day >= year_ago(now));
+    if !is_over_a_year_ago(created, now) || may_be_used || !is_listed {
         return None;
     }
     match label(INVALID_SINCE).and_then(|day| day.parse::<Date>().ok()) {
         None => Some(LegacyTokenAction::Mark),
-        Some(since) => (since < limit).then_some(LegacyTokenAction::Delete),
+        Some(since) => is_over_a_year_ago(since, now).then_some(LegacyTokenAction::Delete),
     }
 }
 
@@ -86,18 +102,17 @@ fn contains(value: &Value, text: &str) -> bool {
 }
 
 impl LegacyTokenController {
-    async fn sync(&self, today: Date) -> SyncResult {
-        let limit = today.saturating_sub(YEAR_DAYS.days());
-        if self.tracked_since().await?.is_none_or(|since| since >= limit) {
+    async fn sync(&self, now: Timestamp) -> SyncResult {
+        if !self.tracked_since().await?.is_some_and(|since| is_over_a_year_ago(since, now)) {
             return Ok(Some(PERIOD));
         }
         let unused = self.secrets.list().into_iter().filter_map(|secret| {
             let namespace = secret.metadata.namespace.as_deref().unwrap_or_default();
             let account = self.accounts.get(namespace, annotation(&secret, ACCOUNT));
             let account = account.filter(|account| is_meant(&secret, account));
-            Some((find_action(&secret, account.as_deref(), limit)?, secret))
+            Some((find_action(&secret, account.as_deref(), now)?, secret))
         });
-        each(unused.map(|(action, secret)| self.apply(action, secret, today)).collect()).await?;
+        each(unused.map(|(action, secret)| self.apply(action, secret, day_of(now))).collect()).await?;
         Ok(Some(PERIOD))
     }
 
@@ -143,7 +158,7 @@ mod tests {
 
     #[test]
     fn unused_tokens_are_marked_and_deleted_a_year_later() {
-        let limit: Date = "2025-06-01".parse().unwrap();
+        let now: Timestamp = "2026-06-01T12:00:00Z".parse().unwrap();
         let account: ServiceAccount = serde_json::from_value(json!({ "secrets": [{ "name": "t" }] })).unwrap();
         let other = ServiceAccount::default();
         let used = |day: &str| json!({ LAST_USED: day });
@@ -163,7 +178,20 @@ mod tests {
             let created = format!("{created}T12:00:00Z");
             let metadata = json!({ "name": "t", "creationTimestamp": created, "labels": labels });
             let secret = serde_json::from_value(json!({ "metadata": metadata })).unwrap();
-            assert_eq!(find_action(&secret, account, limit), expected, "{created} {labels}");
+            assert_eq!(find_action(&secret, account, now), expected, "{created} {labels}");
+        }
+    }
+
+    #[test]
+    fn a_day_in_the_future_begins_the_year_anew_unless_it_is_that_of_a_use() {
+        let account: ServiceAccount = serde_json::from_value(json!({ "secrets": [{ "name": "t" }] })).unwrap();
+        for (label, expected) in [(INVALID_SINCE, Some(LegacyTokenAction::Delete)), (LAST_USED, None)] {
+            let labels = json!({ label: "2090-01-01" });
+            let metadata = json!({ "name": "t", "creationTimestamp": "2024-01-01T00:00:00Z", "labels": labels });
+            let secret = serde_json::from_value(json!({ "metadata": metadata })).unwrap();
+            let actions = ["2026-06-01", "2027-06-01", "2027-06-02"]
+                .map(|day| find_action(&secret, Some(&account), format!("{day}T12:00:00Z").parse().unwrap()));
+            assert_eq!(actions, [None, None, expected], "{label}");
         }
     }
 

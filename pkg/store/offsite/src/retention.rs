@@ -7,18 +7,19 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use jiff::{SignedDuration, Timestamp};
 
 use crate::check::age;
 use crate::snapshots::{PARALLEL, RemoteSnapshot};
 use crate::{Bucket, BucketSurvey, Error, segments};
 
-const PROBATION: Duration = Duration::from_secs(24 * 60 * 60);
+const PROBATION: SignedDuration = SignedDuration::from_hours(24);
 
 impl BucketSurvey {
     /// The clusters whose backups `cluster` may delete.
     fn prunable_by(&self, cluster: u64) -> Vec<u64> {
         let ancestors = match self.timelines.current()[..] {
-            [own] if own.id.0 == cluster && age(own.begun) > PROBATION => &own.earlier[..],
+            [own] if own.id.0 == cluster && own.age(Timestamp::now()) > PROBATION => &own.earlier[..],
             _ => &[],
         };
         let is_kept = |id: &u64| self.timelines.get(*id).is_some_and(|timeline| timeline.is_dropped);

@@ -7,6 +7,7 @@ use std::cmp::{max_by_key, min_by_key};
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::json;
+use apimachinery::stored_time::credible;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -132,6 +133,13 @@ pub struct TimelineView {
 type TimelineSpans<'a> = BTreeMap<&'a String, (&'a DatedBackup, &'a DatedBackup)>;
 
 impl TimelineView {
+    /// The view of a cluster that knows no other timeline yet. If a fast clock has dated its restore, the probation counts from
+    /// the first such view. The server has to settle that, because each worker is a new process.
+    pub fn new(own: &TimelineLabel, now: Timestamp) -> Self {
+        let began = own.began.map(|began| credible(began, now));
+        Self { own: TimelineLabel { began, ..own.clone() }, ..Self::default() }
+    }
+
     /// Returns the origin of each of a claim's backups.
     pub fn origins(&self, backups: &[DatedBackup]) -> Vec<BackupOrigin> {
         let mut spans = TimelineSpans::new();
@@ -293,6 +301,13 @@ pub(crate) mod tests {
         let restored = TimelineView { began: [("b".into(), hour(10))].into(), ..view("ba") };
         assert_eq!(restored.origins(&all), [Own, Own], "a has ended, so the clock of b is slow");
         assert_eq!(TimelineView { dropped: ["a".into()].into(), ..restored }.origins(&all), [Own, Dropped]);
+    }
+
+    #[test]
+    fn the_probation_after_a_restore_in_the_future_takes_a_day() {
+        let own = TimelineLabel { began: Some(hour(9000)), ..view("ba").own };
+        let owns = [10, 34, 35].map(|now| TimelineView::new(&own, hour(now)).owns_passwords(hour(now)));
+        assert_eq!(owns, [false, false, true]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use apimachinery::json;
 use client::ObjectKey;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use volume_api::catalogue::{BackupEntry, BackupListing, BackupOrigin};
 use volume_api::files::{FileError, RepositoryName};
@@ -41,7 +42,7 @@ pub struct ShelfContents {
 impl BackupShelf {
     pub fn timelines(&self) -> BoxFuture<'_, Result<TimelineView, FileError>> {
         Box::pin(async move {
-            let mut view = TimelineView { own: self.timeline.clone(), ..TimelineView::default() };
+            let mut view = TimelineView::new(&self.timeline, Timestamp::now());
             let BackupPlace::Bucket(folder) = &self.place else { return Ok(view) };
 
             let timelines = folder.timelines().await.map_err(from_bucket)?;

@@ -119,7 +119,8 @@ impl PodMeter<'_> {
 }
 
 fn is_kill_shown(at: Timestamp) -> bool {
-    Timestamp::now().duration_since(at) < KILL_SHOWN
+    let now = Timestamp::now();
+    now.duration_since(apimachinery::stored_time::credible(at, now)) < KILL_SHOWN
 }
 
 /// The pods that have a worker, and the finished ones with a kill to show.

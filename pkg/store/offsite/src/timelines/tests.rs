@@ -177,6 +177,20 @@ fn wrong_clocks_change_nothing() {
 }
 
 #[test]
+fn a_timeline_that_a_fast_clock_has_begun_grows_older() {
+    let mut history = History::new(false);
+    history.skews.insert(2, 9_000_000);
+    history.restore(2, 1, 200).skews.clear();
+    let ages = [300, 90_300].map(|second| {
+        // Retention has left only the newest snapshot.
+        history.objects.retain(|(cluster, ..)| *cluster != 2);
+        let now = jiff::Timestamp::from_second(ZERO + second).unwrap();
+        history.snapshot(2, second).timelines().get(2).unwrap().age(now).as_secs()
+    });
+    assert_eq!(ages, [0, 90_000]);
+}
+
+#[test]
 fn a_foreign_cluster_never_takes_over() {
     for mut history in histories() {
         assert_eq!(history.found(9).snapshot(9, 200).current(), [1, 9]);

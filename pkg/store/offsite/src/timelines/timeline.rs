@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use apimachinery::stored_time::credible;
 use backup::SnapshotHeader;
 use backup::timeline::TimelineStart;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::timeline_id::TimelineId;
 
@@ -119,6 +120,14 @@ impl BackupTimeline {
 
     pub fn began_at(&self) -> Timestamp {
         Timestamp::from_second(self.begun).unwrap_or_default()
+    }
+
+    /// The time since its restore. Retention deletes the first backups, so after a restore under a fast clock, `begun` would
+    /// keep moving with the oldest one that is left.
+    pub(crate) fn age(&self, now: Timestamp) -> SignedDuration {
+        let restored = self.start.as_ref().and_then(|start| Timestamp::from_second(start.time.cast_signed()).ok());
+        let times = [self.began_at()].into_iter().chain(restored);
+        times.map(|time| now.duration_since(credible(time, now))).max().unwrap_or_default()
     }
 
     pub fn last_write(&self) -> Timestamp {
