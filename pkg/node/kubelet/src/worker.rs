@@ -12,6 +12,7 @@ mod leaving_volumes;
 mod lifecycle;
 #[cfg(test)]
 mod lifecycle_tests;
+mod older_data;
 mod permit;
 mod resize;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use crate::inventory::HeldData;
 use crate::record::{Beginning, DataFault};
+use crate::stamp::timeline::NewerData;
 use crate::volume::LocalVolume;
 
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +40,18 @@ pub fn check_presence<'a>(volume: &LocalVolume, held: Option<&'a HeldData>) -> R
         return Err(MountRefusal::Blank(volume.path.clone()));
     }
     Ok(held)
+}
+
+/// A running pod must stop if this fails. It may have started before the verdict, as after a boot without a server.
+pub fn check_running(volume: &LocalVolume, held: Option<&HeldData>) -> Result<(), MountRefusal> {
+    let record = &volume.record;
+    if record.newer_data.as_ref().is_some_and(|newer| *newer != NewerData::default()) {
+        return Err(MountRefusal::WentBack);
+    }
+
+    let versions = record.version.as_ref().zip(held.and_then(|held| held.stamp.as_ref()));
+    let is_replaced = versions.is_some_and(|(version, stamp)| version.has_replaced(&stamp.version));
+    if is_replaced && record.fault == Some(DataFault::Missing) { Err(MountRefusal::OtherEpoch) } else { Ok(()) }
 }
 
 /// Holds new pods in the first seconds of a kubelet's `run`. If the store was restored together with the node's disk, only
@@ -106,6 +119,7 @@ mod tests {
     use super::*;
     use crate::inventory::DataRole;
     use crate::stamp::{DataStamp, DataVersion};
+    use crate::volume::example;
 
     #[test]
     fn a_pod_gets_only_the_data_that_the_cluster_expects() {
@@ -147,6 +161,26 @@ mod tests {
                 object: Default::default(),
             };
             let verdict = format!("{:?}", check_new_mount(&volume, held.as_ref(), node, cluster));
+            assert!(verdict.contains(expected), "{record} {held:?}: {verdict}");
+        }
+    }
+
+    #[test]
+    fn a_running_pod_stops_only_for_newer_data() {
+        let stamp = Some(DataStamp { version: DataVersion::after([], "c", 2), ..DataStamp::default() });
+        let held = HeldData { location: Default::default(), role: DataRole::Live, stamp, is_empty: false, born: None };
+        let missing = |epoch| json!({"fault": "Missing", "version": {"cluster": "c", "epoch": epoch}});
+        for (record, held, expected) in [
+            (json!({}), Some(&held), "Ok"),
+            (json!({"newerData": {"standbyNode": "b"}}), None, "WentBack"),
+            (json!({"newerData": {"isInBackups": true}}), Some(&held), "WentBack"),
+            (json!({"newerData": {}}), Some(&held), "Ok"),
+            (missing(4), Some(&held), "OtherEpoch"),
+            (missing(2), Some(&held), "Ok"),
+            (missing(4), None, "Ok"),
+        ] {
+            let volume = LocalVolume { record: from_value(record.clone()).unwrap(), ..example("v", None) };
+            let verdict = format!("{:?}", check_running(&volume, held));
             assert!(verdict.contains(expected), "{record} {held:?}: {verdict}");
         }
     }

@@ -51,7 +51,7 @@ impl PodGate<'_> {
             return Ok(());
         }
 
-        let held = self.read_directory(&volume).await?;
+        let held = read_directory(self.kubelet, &volume).await?;
         if !is_new {
             check_presence(&volume, held.as_ref())?;
             return Ok(());
@@ -71,30 +71,6 @@ impl PodGate<'_> {
     async fn cluster(&self) -> Result<Option<String>, ClusterError> {
         let has_server = self.kubelet.bound.as_ref().is_some_and(client::Informer::is_synced);
         if has_server { self.kubelet.cluster.id().await } else { Ok(None) }
-    }
-
-    /// Also ties the stamp to this node and directory again, after a person has copied or moved the disk.
-    async fn read_directory(&self, volume: &LocalVolume) -> io::Result<Option<HeldData>> {
-        let location = volume.location();
-        let root = location.root.clone();
-        if location.is_valid() {
-            self.kubelet.volume_disks.remember(&root).await;
-        }
-
-        let node = self.kubelet.config.node_name.clone();
-        let belongs_here = volume.node == node;
-        let reading = self.kubelet.volume_disks.on_root(&root, move || {
-            let Some(found) = holdings::live(&location)? else { return Ok(None) };
-            if belongs_here
-                && found.node.as_ref() != Some(&node)
-                && let Some(stamp) = &found.held.stamp
-                && let Err(error) = holdings::write_stamp(&location, &node, stamp)
-            {
-                warn_once!((), error, volume = location.volume, "cannot renew the stamp of a volume");
-            }
-            Ok(Some(found.held))
-        });
-        reading.await
     }
 
     /// A new refusal makes the controller look at the disks.
@@ -126,6 +102,39 @@ impl MountGate for PodGate<'_> {
             verdict.map_err(VolumeError::Refused)
         })
     }
+}
+
+/// Also ties the stamp to this node and directory again, after a person has copied or moved the disk.
+async fn read_directory(kubelet: &Kubelet, volume: &LocalVolume) -> io::Result<Option<HeldData>> {
+    let location = volume.location();
+    let root = location.root.clone();
+    if location.is_valid() {
+        kubelet.volume_disks.remember(&root).await;
+    }
+
+    let node = kubelet.config.node_name.clone();
+    let belongs_here = volume.node == node;
+    let reading = kubelet.volume_disks.on_root(&root, move || {
+        let Some(found) = holdings::live(&location)? else { return Ok(None) };
+        if belongs_here
+            && found.node.as_ref() != Some(&node)
+            && let Some(stamp) = &found.held.stamp
+            && let Err(error) = holdings::write_stamp(&location, &node, stamp)
+        {
+            warn_once!((), error, volume = location.volume, "cannot renew the stamp of a volume");
+        }
+        Ok(Some(found.held))
+    });
+    reading.await
+}
+
+/// Fails if the pods that have the volume must stop. It reads the disk only for a volume with a fault.
+pub async fn check_running(kubelet: &Kubelet, volume: &LocalVolume) -> Result<(), MountRefusal> {
+    if volume.record.fault.is_none() || volume.is_hand_written() {
+        return Ok(());
+    }
+    let held = read_directory(kubelet, volume).await.unwrap_or_default();
+    volume_api::gate::check_running(volume, held.as_ref())
 }
 
 /// Lets the pods that wait for this volume try again.

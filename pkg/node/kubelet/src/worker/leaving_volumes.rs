@@ -37,7 +37,11 @@ fn is_evicted(pod: &Pod) -> bool {
     conditions.any(|it| it.type_ == "DisruptionTarget" && it.reason.as_deref() == Some("EvictionByEvictionAPI"))
 }
 
-async fn local_volume(objects: &PodObjects, pod: &Pod, claim: &str) -> Result<Option<LocalVolume>, ObjectError> {
+pub(super) async fn local_volume(
+    objects: &PodObjects,
+    pod: &Pod,
+    claim: &str,
+) -> Result<Option<LocalVolume>, ObjectError> {
     let claim = objects.claim(pod.namespace(), claim).await?;
     let Some(name) = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) else { return Ok(None) };
     Ok(LocalVolume::of((*objects.persistent_volume(name).await?).clone()).ok())

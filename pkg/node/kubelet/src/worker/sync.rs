@@ -61,6 +61,9 @@ impl PodWorker {
         if let SyncOutcome::Stop = self.prepare(pod).await? {
             return Ok(SyncOutcome::Stop);
         }
+        if self.stop_for_older_data(pod).await? {
+            return Ok(SyncOutcome::Wait);
+        }
         self.prepare_claims(pod).await?;
         if actions.is_empty() {
             return Ok(SyncOutcome::Wait);

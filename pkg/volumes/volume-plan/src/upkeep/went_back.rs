@@ -17,7 +17,8 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
         return go_on(volume, own);
     }
 
-    // A pod starts without the comparison if its node boots without a server. Nothing would replace a bare one.
+    // A node stops the pods that started before the verdict, unless the image has brought back version 0.5.0. Nothing would
+    // replace a bare one.
     let mut pods = facts.pods_of(volume);
     pods.retain(|pod| pod.node == volume.node && pod.has_started && pod.has_controller && !pod.is_deleting);
     let mut effects: Vec<_> = pods.into_iter().cloned().map(Effect::DeletePod).collect();

@@ -1,9 +1,12 @@
 //! A machine returns from an older image of its disk, while a standby copy or a backup has later writes.
 
+use std::fs;
+
 use anyhow::ensure;
 use k8s_openapi::jiff::Timestamp;
 
 use super::application::Application;
+use super::upkeep::BACKUPS;
 use super::{STORAGE, lean_hosts, standby_class, time};
 use crate::host::shell;
 use crate::hosts::Host;
@@ -12,13 +15,27 @@ use crate::hosts::together::{start, step};
 use crate::kubectl::eventually;
 
 const AGENT: usize = 1;
+/// A pod without a controller, which counts its starts in the volume of `notes`.
+const BARE_POD: &str = "
+apiVersion: v1
+kind: Pod
+metadata: {name: bare, namespace: notes}
+spec:
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data-db-0}}]
+  containers:
+  - name: main
+    image: coracle.invalid/busybox:test
+    command: [sh, -c, 'echo start >>/data/starts; exec sleep 3600']
+    volumeMounts: [{name: data, mountPath: /data}]
+";
 
 pub fn stand_back() -> anyhow::Result<()> {
     explained(lean_hosts(1, 1)?, |hosts| {
         step("nodes are Ready", || start(hosts, 1, " --volume-backups --disable-snapshots"))?;
         hosts[0].kubectl()?.apply(&standby_class(""))?;
         step("the standby copy outlives a restored disk", || newer_standby_copy(hosts))?;
-        step("the backups expose a restored disk and store", || newer_backup(hosts))
+        step("the backups expose a restored disk and store", || newer_backup(hosts))?;
+        step("a late verdict stops a bare pod", || late_verdict(hosts))
     })
 }
 
@@ -93,4 +110,39 @@ fn newer_backup(hosts: &mut [Host]) -> anyhow::Result<()> {
     app.expect("yesterday")?;
     app.volume("backup data-db-0")?;
     eventually(|| hosts[0].coracle("status")).map(drop)
+}
+
+fn until_started(hosts: &[Host], times: usize) -> anyhow::Result<()> {
+    eventually(|| {
+        let starts = shell(&format!("grep -rh --include=starts start {}", hosts[AGENT].path(STORAGE).display()))?;
+        ensure!(starts.lines().count() == times, "the bare pod has not started {times} times: {starts:?}");
+        Ok(())
+    })
+}
+
+/// The backups are out of sight during the first comparison, so the pods start on the older data.
+fn late_verdict(hosts: &mut [Host]) -> anyhow::Result<()> {
+    hosts[0].kubectl()?.apply(BARE_POD)?;
+    until_started(hosts, 1)?;
+    hosts.iter_mut().try_for_each(Host::back_up_disk)?;
+    notes(hosts)?.write("precious")?;
+    notes(hosts)?.volume("backup data-db-0")?;
+
+    hosts.iter_mut().try_for_each(Host::restore_disk)?;
+    let backups = hosts[0].path(BACKUPS);
+    fs::rename(&backups, backups.with_extension("away"))?;
+    hosts.iter_mut().try_for_each(Host::relaunch)?;
+    until_started(hosts, 2)?;
+    fs::rename(backups.with_extension("away"), &backups)?;
+    notes(hosts)?.refused("backup data-db-0", &["has gone back"])?;
+
+    let k = hosts[0].kubectl()?;
+    k.until("-n notes get events -o jsonpath={..message}", |said| said.contains("Stopping the pod for the PVC"))?;
+    let state = "-n notes get pod bare -o jsonpath={.status.containerStatuses[0].state}";
+    k.until(state, |state| !state.contains("running"))?;
+    until_started(hosts, 2)?;
+
+    notes(hosts)?.volume("choose data-db-0 --node agent-1")?;
+    until_started(hosts, 3)?;
+    notes(hosts)?.expect("yesterday")
 }

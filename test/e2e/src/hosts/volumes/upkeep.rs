@@ -18,7 +18,7 @@ use crate::hosts::scenarios::explained;
 use crate::hosts::together::{start, step};
 use crate::kubectl::{Kubectl, eventually};
 
-const BACKUPS: &str = "/var/lib/coracle/snapshots/volumes";
+pub(super) const BACKUPS: &str = "/var/lib/coracle/snapshots/volumes";
 /// The schedule is so rare that only first backups come by themselves.
 const CONFIG: &str = "volume-backups: true\nsnapshot-retention: 1\nsnapshot-schedule-cron: '@every 1000h'\n";
 const AGENT: usize = 3;
