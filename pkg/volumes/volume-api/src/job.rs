@@ -12,8 +12,8 @@ use crate::keys::Password;
 use crate::location::VolumeLocation;
 use crate::retention::Retention;
 pub use crate::stamp::ClaimName;
-use crate::stamp::DataStamp;
 use crate::stamp::timeline::{Timeline, TimelinePoint};
+use crate::stamp::{DataStamp, DataVersion};
 use crate::timelines::TimelineView;
 
 /// The kubelet's path for jobs, and the protocol to which a request there upgrades.
@@ -176,8 +176,24 @@ pub struct VolumeToSave {
     pub description: String,
     /// The job fails if the directory was created at another time.
     pub born: Option<Timestamp>,
-    /// A backup or a standby copy fails if the directory lacks this point.
+    /// The job fails if the directory lacks this point.
     pub reached: Option<TimelinePoint>,
+    /// The job fails if this version has replaced that of the directory. `None` if a person has named the directory, and from
+    /// a server of 0.5.0.
+    pub version: Option<DataVersion>,
+}
+
+impl VolumeToSave {
+    /// Whether the directory with this stamp has gone back since the job was planned, or before that without being noticed.
+    /// Its copy would replace newer data or push it out. `backups` are the points of the volume's backups.
+    pub fn has_gone_back(&self, purpose: &SavePurpose, stamp: &DataStamp, backups: &[TimelinePoint]) -> bool {
+        // A person may restore any version, and that is sent like a move.
+        if matches!(purpose, SavePurpose::Move { .. }) && self.version.is_none() {
+            return false;
+        }
+        let is_replaced = self.version.as_ref().is_some_and(|version| version.has_replaced(&stamp.version));
+        is_replaced || stamp.missed_point(self.reached.iter().chain(backups)).is_some()
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -114,6 +114,11 @@ impl DatedBackup {
     pub fn timeline(&self) -> Option<&TimelineLabel> {
         self.label.as_ref().map(|label| &label.timeline)
     }
+
+    /// Whether the backup is intact, and this timeline has made it.
+    pub fn is_intact_in(&self, own: &TimelineLabel) -> bool {
+        !self.is_damaged && self.timeline().is_some_and(|timeline| timeline.id == own.id)
+    }
 }
 
 /// The timelines as one cluster sees them. Without a bucket, it knows only its own.
@@ -296,18 +301,18 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn the_probation_after_a_restore_in_the_future_takes_a_day() {
+        let own = TimelineLabel { began: Some(hour(9000)), ..view("ba").own };
+        let owns = [10, 34, 35].map(|now| TimelineView::new(&own, hour(now)).owns_passwords(hour(now)));
+        assert_eq!(owns, [false, false, true]);
+    }
+
+    #[test]
     fn a_dropped_ancestor_counts_up_to_the_restore() {
         let all = [backup("a", 5), backup("a", 12)];
         let restored = TimelineView { began: [("b".into(), hour(10))].into(), ..view("ba") };
         assert_eq!(restored.origins(&all), [Own, Own], "a has ended, so the clock of b is slow");
         assert_eq!(TimelineView { dropped: ["a".into()].into(), ..restored }.origins(&all), [Own, Dropped]);
-    }
-
-    #[test]
-    fn the_probation_after_a_restore_in_the_future_takes_a_day() {
-        let own = TimelineLabel { began: Some(hour(9000)), ..view("ba").own };
-        let owns = [10, 34, 35].map(|now| TimelineView::new(&own, hour(now)).owns_passwords(hour(now)));
-        assert_eq!(owns, [false, false, true]);
     }
 
     #[test]

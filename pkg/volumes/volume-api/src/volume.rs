@@ -304,6 +304,7 @@ impl LocalVolume {
             description: String::new(),
             born: self.expected_birth(),
             reached: self.record.reached.clone(),
+            version: self.record.version.clone(),
         }
     }
 

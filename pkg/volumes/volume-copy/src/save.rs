@@ -92,13 +92,13 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
     for (volume, tree) in task.volumes.iter().zip(trees) {
         let files = context.files.clone();
         let repository = VolumeRepository::open_or_create(files, &volume.repository, &volume.password, &context.meter)?;
+        let backups = policy.as_ref().map(|policy| timeline::points_of_backups(&repository, policy)).transpose()?;
+        timeline::require_newest(volume, &task.purpose, &backups.unwrap_or_default())?;
+
         let mut check = MendReport::default();
         if let Some(policy) = &policy {
-            timeline::require_newest(volume, &timeline::points_of_backups(&repository, policy)?)?;
             check = repository.check(policy.reads_all, &context.meter)?;
             repository.ensure_key_file(&volume.password)?;
-        } else if task.purpose == SavePurpose::Standby {
-            timeline::require_newest(volume, &[])?;
         } else if task.purpose == (SavePurpose::Move { set_aside: None }) {
             // A move builds on the standby copy, whose files it hashes anyway. So it needs only intact trees.
             check = mend(repository.raw(), CheckedShare::NOTHING, &context.meter)?;

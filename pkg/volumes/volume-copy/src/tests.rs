@@ -131,6 +131,7 @@ impl Nodes {
             description: "text".into(),
             born: self.born,
             reached: None,
+            version: None,
         };
         Task::Save(SaveTask { purpose, method: CopyMethod::Frozen, volumes: vec![volume] })
     }

@@ -1,10 +1,11 @@
-//! Keeps the [`volume_api::stamp::timeline`] of a directory while it gives a backup or a standby copy.
+//! Keeps the [`volume_api::stamp::timeline`] of a directory while it gives a backup or a standby copy, or moves.
 
 use std::io;
 
 use jiff::Timestamp;
-use volume_api::job::{BackupPolicy, VolumeToSave};
+use volume_api::job::{BackupPolicy, SavePurpose, VolumeToSave};
 use volume_api::location::VolumeLocation;
+use volume_api::stamp::DataStamp;
 use volume_api::stamp::timeline::{Timeline, TimelinePoint};
 
 use crate::error::{AtPath as _, Error, Result};
@@ -20,8 +21,7 @@ fn read_stamp(location: &VolumeLocation) -> io::Result<Option<StampFile>> {
 pub(crate) fn points_of_backups(repository: &VolumeRepository, policy: &BackupPolicy) -> Result<Vec<TimelinePoint>> {
     let mut points = Vec::new();
     for snapshot in repository.snapshots()? {
-        let backup = dated(&snapshot);
-        if !backup.is_damaged && backup.timeline().is_some_and(|timeline| timeline.id == policy.timelines.own.id) {
+        if dated(&snapshot).is_intact_in(&policy.timelines.own) {
             points.extend(snapshot.description.as_deref().and_then(TimelinePoint::read));
         }
     }
@@ -29,20 +29,30 @@ pub(crate) fn points_of_backups(repository: &VolumeRepository, policy: &BackupPo
 }
 
 /// Fails if the directory has gone back, because its copy would replace newer data or push it out.
-pub(crate) fn require_newest(volume: &VolumeToSave, backups: &[TimelinePoint]) -> Result<()> {
+pub(crate) fn require_newest(volume: &VolumeToSave, purpose: &SavePurpose, backups: &[TimelinePoint]) -> Result<()> {
     let location = &volume.location;
-    let file =
-        lock_root(&location.root).and_then(|_root| read_stamp(location)).at("read the stamp of", &location.path())?;
-    let Some(stamp) = file.and_then(|file| file.stamp) else { return Ok(()) };
+    let stamp = match purpose {
+        SavePurpose::Move { set_aside } => stamp_for_move(location, set_aside.as_deref()),
+        SavePurpose::Backup { .. } | SavePurpose::Standby => {
+            let file = lock_root(&location.root).and_then(|_root| read_stamp(location));
+            file.at("read the stamp of", &location.path())?.and_then(|file| file.stamp)
+        }
+    };
 
-    let has_gone_back = stamp.missed_point(volume.reached.iter().chain(backups)).is_some();
+    let has_gone_back = stamp.is_some_and(|stamp| volume.has_gone_back(purpose, &stamp, backups));
     if has_gone_back { Err(Error::WentBack(location.path())) } else { Ok(()) }
 }
 
-/// The timeline of a directory that is set aside, for its successor. One that cannot be read must not fail the move.
+/// People move volumes away from failing disks, so a stamp that cannot be read must not fail the move.
+fn stamp_for_move(location: &VolumeLocation, set_aside: Option<&str>) -> Option<DataStamp> {
+    let _root = lock_root(&location.root).ok()?;
+    let file = set_aside.map_or_else(|| read_stamp(location), |id| DataPlace::set_aside(location, id).read());
+    file.ok()??.stamp
+}
+
+/// The timeline of a directory that is set aside, for its successor.
 pub(crate) fn handed_on(location: &VolumeLocation, id: &str) -> Timeline {
-    let file = lock_root(&location.root).and_then(|_root| DataPlace::set_aside(location, id).read());
-    file.ok().flatten().and_then(|file| file.stamp).map(|stamp| stamp.handed_on()).unwrap_or_default()
+    stamp_for_move(location, Some(id)).map(|stamp| stamp.handed_on()).unwrap_or_default()
 }
 
 /// Notes a copy on the directory's disk, and returns its point. That must be durable before the copy is committed.

@@ -14,9 +14,9 @@ use volume_api::volume::{LocalVolume, VolumeError};
 use volume_api::volume_operation::VolumeOperation;
 use volume_api::{data_report, report};
 
+pub use crate::disks::claim_of;
 use crate::disks::timelines;
-use crate::disks::{self, DataVerdict};
-pub use crate::disks::{claim_of, settled_verdict as verdict};
+use crate::disks::{self, DataVerdict, settled_verdict};
 use crate::facts::{ClusterFacts, NodeFacts, NodeReport};
 use crate::{observe, versions};
 
@@ -27,7 +27,7 @@ const REPORT_PATIENCE: Duration = Duration::from_secs(5);
 pub async fn read(client: &Client) -> kube::Result<(ClusterFacts, Vec<String>)> {
     let (facts, unreadable) = read_once(client).await?;
     let is_wrong =
-        |volume| !matches!(verdict(&facts, volume), None | Some(DataVerdict::Present | DataVerdict::Unknown));
+        |volume| !matches!(settled_verdict(&facts, volume), None | Some(DataVerdict::Present | DataVerdict::Unknown));
     if facts.volumes.iter().any(|volume| is_wrong(volume) && volume.record.fault.is_none()) {
         // An operation or a deletion may have begun between the list and the reports.
         return read_once(client).await;
@@ -99,7 +99,7 @@ pub async fn running_operations(client: &Client) -> kube::Result<Vec<VolumeOpera
 /// The volume with the record that the nodes' reports justify.
 pub fn observed(facts: &ClusterFacts, volume: &LocalVolume) -> LocalVolume {
     let mut observed = volume.clone();
-    let Some(verdict) = verdict(facts, volume) else { return observed };
+    let Some(verdict) = settled_verdict(facts, volume) else { return observed };
     let record = &mut observed.record;
     timelines::observe(facts, volume, &verdict, record);
     match verdict {

@@ -109,7 +109,7 @@ fn obstacle(facts: &ClusterFacts, objects: &[PersistentVolume], held: &HeldData)
         let waits = facts.claim(&claim)?.status.as_ref().is_none_or(|it| it.phase.as_deref() != Some("Bound"));
         return waits.then_some("its PVC waits for a volume");
     };
-    match survey::verdict(facts, volume) {
+    match disks::settled_verdict(facts, volume) {
         None => Some("an operation has its volume"),
         Some(DataVerdict::Present) if volume.record.beginning != Beginning::Settled => {
             Some("its PVC began empty, and nobody has acknowledged that")

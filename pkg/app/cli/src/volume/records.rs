@@ -178,9 +178,12 @@ pub async fn acknowledge(cluster: &VolumeCluster, claim: &str) -> anyhow::Result
     for line in &lines {
         println!("{key}: acknowledged: {}", printable(line));
     }
-    if survey::verdict(&facts, volume) != Some(DataVerdict::Missing) {
+    if disks::settled_verdict(&facts, volume) != Some(DataVerdict::Missing) {
         if lines.is_empty() {
             println!("{key}: there is nothing to acknowledge");
+        }
+        if let Some((_, text)) = volume_api::data_report::fault(volume).filter(|_| volume.record.has_two_versions()) {
+            eprintln!("note: {key} still needs a choice: {}", printable(&text));
         }
         return Ok(());
     }

@@ -11,6 +11,7 @@ use volume_api::job::{JobError, JobOutcome, SavePurpose, Task};
 use volume_api::placement::{Misfit, Misfits};
 use volume_api::record::Beginning;
 use volume_api::room::NO_SPACE;
+use volume_api::stamp::DataStamp;
 use volume_api::volume::{LocalVolume, affinity_to};
 use volume_api::volume_operation::{OperationAction, OperationStep, VolumeOperation};
 use volume_plan::{ClaimUser, ClusterFacts, Effect, JobFiles, NodeFacts, NodeReport, PlannedJob, operation, upkeep};
@@ -257,9 +258,13 @@ impl World {
         match &job.task {
             Task::Save(task) => {
                 let SavePurpose::Move { set_aside } = &task.purpose else { panic!("only a move saves") };
-                let writes = self.machine(&job.node).read(&task.volumes[0].location.volume, set_aside.as_deref())?;
-                let timeline = set_aside.as_ref().and_then(|id| self.machines[&job.node].timeline_of(name, id));
-                outcome.timeline = timeline.unwrap_or_default();
+                let (sent, machine) = (&task.volumes[0], &self.machines[&job.node]);
+                let writes = machine.read(&sent.location.volume, set_aside.as_deref())?;
+                let stamp = machine.stamp_of(&sent.location.volume, set_aside.as_deref());
+                if stamp.is_some_and(|stamp| sent.has_gone_back(&task.purpose, stamp, &[])) {
+                    return Err(JobError::Failed("the directory has gone back".into()));
+                }
+                outcome.timeline = stamp.filter(|_| set_aside.is_some()).map(DataStamp::handed_on).unwrap_or_default();
                 self.machine(second).repositories.insert((name.clone(), time), writes);
             }
             Task::Unpack(task) => {

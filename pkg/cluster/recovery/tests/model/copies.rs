@@ -8,6 +8,7 @@ use volume_api::catalogue::{BackupEntry, BackupListing, BackupOrigin};
 use volume_api::copy_rules::{CopyObstacle, wants_backups};
 use volume_api::counter::CopyCounter;
 use volume_api::files::RepositoryName;
+use volume_api::job::SavePurpose;
 use volume_api::record::{BackupDescription, Beginning, CompleteCopy};
 use volume_api::retention::Retention;
 use volume_api::stamp::DataStamp;
@@ -17,6 +18,8 @@ use volume_plan::{ClusterFacts, last_backup, upkeep};
 
 use crate::machine::Writes;
 use crate::world::{Backup, CLAIMS, PlantedBug, World};
+
+const BACKUP: SavePurpose = SavePurpose::Backup { retention: 0, policy: None };
 
 fn others<'a>(all: &'a [LocalVolume], own: &'a LocalVolume) -> impl Iterator<Item = &'a LocalVolume> {
     all.iter().filter(|volume| volume.name != own.name)
@@ -77,7 +80,7 @@ impl World {
             return;
         }
 
-        if volumes.iter().any(|volume| self.node_refuses(volume, true)) {
+        if volumes.iter().any(|volume| self.node_refuses(volume, &BACKUP)) {
             for volume in volumes {
                 self.change_volume(&volume.name, |it| {
                     it.record.backup.fail(begun, "the directory has gone back");
@@ -144,7 +147,7 @@ impl World {
         let awaiting: Vec<_> = self.store.volumes.iter().filter(|it| it.awaits_last_backup()).cloned().collect();
         let (mut volumes, mut writes) = (Vec::<LocalVolume>::new(), Vec::new());
         for volume in awaiting {
-            let is_refused = self.answers(&volume.node) && self.node_refuses(&volume, true);
+            let is_refused = self.answers(&volume.node) && self.node_refuses(&volume, &BACKUP);
             let machine = self.machines.get(&volume.node);
             let data = machine.and_then(|machine| machine.read(&volume.name, None).ok()).unwrap_or_default();
             let is_possible = self.answers(&volume.node)
@@ -221,7 +224,8 @@ impl World {
             return;
         }
 
-        if self.machines[&node].is_full || volumes.iter().any(|volume| self.node_refuses(volume, false)) {
+        if self.machines[&node].is_full || volumes.iter().any(|volume| self.node_refuses(volume, &SavePurpose::Standby))
+        {
             for volume in &volumes {
                 self.change_volume(&volume.name, |it| it.record.standby.fail(facts.now, "a node refuses"));
             }

@@ -7,7 +7,6 @@ use volume_api::inventory::{DataRole, HeldData};
 use volume_api::job::{JobError, Task};
 use volume_api::location::VolumeLocation;
 use volume_api::stamp::DataStamp;
-use volume_api::stamp::timeline::Timeline;
 
 /// The application only appends, and no two writes are equal. So older data is a prefix of newer data.
 pub type Writes = Vec<u64>;
@@ -76,8 +75,8 @@ impl Machine {
         Ok(self.directories[index].writes.clone())
     }
 
-    pub fn timeline_of(&self, volume: &str, id: &str) -> Option<Timeline> {
-        Some(self.directories[self.find(volume, Some(id))?].stamp.as_ref()?.handed_on())
+    pub fn stamp_of(&self, volume: &str, id: Option<&str>) -> Option<&DataStamp> {
+        self.directories[self.find(volume, id)?].stamp.as_ref()
     }
 
     fn set_aside(&mut self, volume: &str, id: &str, time: Timestamp) {

@@ -1,7 +1,7 @@
 //! Single histories in which a disk returns from an older image.
 
 use volume_api::stamp::timeline::NewerData;
-use volume_api::volume_operation::OperationAction;
+use volume_api::volume_operation::{OperationAction, OperationStep};
 use volume_plan::{survey, versions};
 
 use crate::cases::{COPIED, PLAIN, running};
@@ -137,4 +137,97 @@ fn a_restored_standby_node_shows_the_true_age_of_its_copy() {
     assert!(world.first().record.standby.last_time(world.now).unwrap() < renewed);
     world.assert_runs_on("a", &newer);
     world.assert_is_green();
+}
+
+#[test]
+fn a_move_ends_if_its_source_is_restored() {
+    let (mut world, _, newer) = after_images(COPIED);
+    world.request(OperationAction::Move, |spec| spec.node = Some("b".into()));
+    while world.store.operations.iter().all(|operation| operation.status.step < OperationStep::Stopping) {
+        world.round(0.0);
+    }
+    world.go_back_on(&["a"], false);
+    world.assert_stands_back(Some("b"), false);
+    world.recover();
+    world.assert_runs_on("b", &newer);
+}
+
+#[test]
+fn a_node_that_returns_to_the_time_before_its_promotion_has_its_standby_copy_again() {
+    for has_later_backup in [false, true] {
+        let mut world = running(COPIED);
+        world.backups.clear();
+        for volume in world.bound().unwrap() {
+            world.change_volume(&volume.name, |volume| volume.record.forget_backup());
+        }
+        world.take_images();
+        *world.machine("a") = Machine::default();
+        world.settle();
+        world.recover();
+        world.settle();
+        let mut expected = world.machine("b").directories[0].writes.clone();
+        if has_later_backup {
+            world.back_up(0.0);
+        } else {
+            expected.pop();
+        }
+
+        world.restore_images(&world.images[0].clone(), &["b"], false);
+        world.recover();
+        world.assert_runs_on("b", &expected);
+    }
+}
+
+#[test]
+fn the_backups_of_a_replaced_cluster_expose_a_restored_disk() {
+    let mut world = running(PLAIN);
+    world.settle();
+    world.take_images();
+    let snapshot = world.store.clone();
+    world.restore_store(&snapshot);
+    world.settle();
+    world.write();
+    world.back_up(0.0);
+    let newer = world.writes();
+
+    world.restore_store(&snapshot);
+    world.go_back_on(&["a"], false);
+    world.assert_stands_back(None, true);
+    world.recover();
+    world.assert_runs_on("a", &newer);
+}
+
+#[test]
+fn the_claim_tells_of_an_image_from_a_history_that_the_cluster_has_left() {
+    let mut world = running(PLAIN);
+    world.settle();
+    world.take_images();
+    world.request(OperationAction::Restore, |spec| spec.replace = true);
+    world.settle();
+    let left = world.writes();
+    world.take_images();
+
+    world.go_back_on(&["a"], true);
+    world.back_up(0.0);
+    world.restore_images(&world.images[1].clone(), &["a"], false);
+    world.assert_runs_on("a", &left);
+}
+
+#[test]
+fn a_restored_cluster_starts_no_pod_beside_the_copy_of_another_history() {
+    let mut world = running(COPIED);
+    let snapshot = world.store.clone();
+    world.take_images();
+    world.restore_store(&snapshot);
+    world.settle();
+    world.take_images();
+
+    world.restore_store(&snapshot);
+    world.go_back_on(&["a"], false);
+    world.copy_to_standby(0.0);
+    world.restore_store(&snapshot);
+    world.restore_images(&world.images[1].clone(), &["a"], false);
+    world.settle();
+    assert!(world.first().record.has_two_versions() && world.running.is_none());
+    assert_eq!(world.broken, []);
 }

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use rand::seq::IndexedRandom as _;
 use volume_api::catalogue::BackupOrigin;
 use volume_api::inventory::DataRole;
+use volume_api::job::SavePurpose;
 use volume_api::stamp::timeline::{NewerData, TimelinePoint};
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::OperationStatus;
@@ -87,17 +88,16 @@ impl World {
         Some(TimelinePoint { version: stamp.version.clone(), position: stamp.timeline.advance(time) })
     }
 
-    /// Whether the worker finds that its directory has gone back.
-    pub fn node_refuses(&mut self, volume: &LocalVolume, is_backup: bool) -> bool {
-        let Some(stamp) = self.machine(&volume.node).live(&volume.name).and_then(|it| it.stamp.clone()) else {
-            return false;
-        };
+    /// Whether the worker finds that the volume's directory has gone back.
+    pub fn node_refuses(&self, volume: &LocalVolume, purpose: &SavePurpose) -> bool {
         let backups = self.backups.iter().filter(|it| {
-            let is_own = it.dated.timeline().is_some_and(|timeline| timeline.id == self.store.timeline.id);
-            is_backup && is_own && it.entry.repository == volume.repository() && !it.dated.is_damaged
+            matches!(purpose, SavePurpose::Backup { .. })
+                && it.entry.repository == volume.repository()
+                && it.dated.is_intact_in(&self.store.timeline)
         });
-        let points = backups.filter_map(|it| it.entry.description.point.as_ref());
-        stamp.missed_point(volume.record.reached.iter().chain(points)).is_some()
+        let points: Vec<_> = backups.filter_map(|it| it.entry.description.point.clone()).collect();
+        let stamp = self.machines[&volume.node].stamp_of(&volume.name, None);
+        stamp.is_some_and(|stamp| volume.to_send().has_gone_back(purpose, stamp, &points))
     }
 
     pub fn compare_timelines(&mut self) {
@@ -155,11 +155,7 @@ impl World {
         let mut copies = machines
             .flat_map(|(_, machine)| &machine.directories)
             .filter(|it| it.location.volume == volume.name && matches!(it.role, DataRole::Copy { .. }));
-        // A cluster that is no ancestor of this one may have been a rehearsal.
-        let mut listing = self.listing();
-        listing
-            .entries
-            .retain(|it| it.timeline.as_ref().is_some_and(|timeline| self.store.timeline.includes(&timeline.id)));
+        let listing = self.listing();
         let mut backups = listing.entries.iter().filter(|it| {
             it.repository == volume.repository() && it.origin == BackupOrigin::Own && !self.is_bucket_busy
         });

@@ -59,11 +59,6 @@ impl DataVersion {
         self.covers(other) && other.epoch >= self.since
     }
 
-    /// Whether this cluster has had this version or one that it covers.
-    pub fn has_known(&self, cluster: &str) -> bool {
-        self.cluster == cluster || self.earlier.contains_key(cluster)
-    }
-
     /// Whether an operation has led from `other` to this version.
     pub fn has_replaced(&self, other: &Self) -> bool {
         self.covers(other) && self.epoch > other.epoch

@@ -20,6 +20,8 @@ pub(crate) const ID_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 pub(crate) const UNDONE: &str = "-undone";
 /// Part of the ID of an outdated directory that no operation has set aside.
 pub(crate) const RETURNED: &str = "-returned-";
+const OTHER_IMAGE: &str =
+    "The PVC goes on with other data than the cluster knew of, because a disk was restored from an image";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataVerdict {
@@ -232,6 +234,10 @@ pub(crate) fn learn_version(facts: &ClusterFacts, volume: &LocalVolume, record: 
         record.restored = stamp.restored.clone().or(record.restored.take());
         if !record.version.as_ref().is_some_and(|recorded| stamp.version.continues(recorded)) {
             record.forget_backup();
+            // A cluster forgets its own operation only with an image, and that may be from a history which it has left.
+            if stamp.version.cluster == facts.cluster && record.writes_lost.is_none() {
+                record.restored.get_or_insert_with(|| OTHER_IMAGE.to_owned());
+            }
         }
         record.fault.get_or_insert(DataFault::Missing);
         record.forget_directory();
@@ -244,15 +250,16 @@ pub(crate) fn learn_version(facts: &ClusterFacts, volume: &LocalVolume, record: 
     record.version = Some(stamp.version.clone());
 }
 
-/// A standby copy on another node whose writes no directory has, with its instant. The volume got other data while that node was
-/// away, or a person has passed the copy over.
+/// A standby copy whose writes no directory has, with its instant. The volume got other data while that node was away, or a
+/// person has passed the copy over. On the volume's own node, the disk has gone back to the time before a promotion.
 pub(crate) fn stranded_copy<'a>(
     facts: &'a ClusterFacts,
     volume: &'a LocalVolume,
     node: &str,
 ) -> Option<(&'a DataStamp, Timestamp)> {
+    let is_apart = node != volume.node || directory_on(facts, volume, node).is_none();
     let (stamp, time) = facts.held(&volume.name).find_map(|(holder, held)| match held.role {
-        DataRole::Copy { time } if holder == node && node != volume.node => Some((held.stamp.as_ref()?, time)),
+        DataRole::Copy { time } if holder == node && is_apart => Some((held.stamp.as_ref()?, time)),
         _ => None,
     })?;
 
@@ -261,6 +268,11 @@ pub(crate) fn stranded_copy<'a>(
     let has_writes =
         |own: &DataStamp| own.version.continues(&stamp.version) && !stamp.point.iter().any(|it| own.lacks(it));
     (!known_version(facts, volume)?.continues(&stamp.version) && !directories.any(has_writes)).then_some((stamp, time))
+}
+
+/// Whether the volume's node has such a copy in the place of the missing directory. Any new directory there would push it out.
+pub(crate) fn has_stranded_copy_at_home(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
+    stranded_copy(facts, volume, &volume.node).is_some() && verdict(facts, volume) == DataVerdict::Missing
 }
 
 /// `None` while the controller changes the volume's directories.

@@ -50,21 +50,18 @@ pub(crate) fn missed_standby<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolum
     missed.max_by_key(|copy| copy.recency.counter)
 }
 
-/// The intact backups of this volume that have a point. Only this cluster and those that have had the volume count,
-/// because any other may have been a rehearsal.
+/// The intact backups of this volume that have a point. Those of all clusters that this one has replaced count, because its
+/// retention will delete them.
 pub(crate) fn backup_points<'a>(
     facts: &'a ClusterFacts,
     volume: &'a LocalVolume,
 ) -> impl Iterator<Item = (&'a BackupEntry, &'a TimelinePoint)> {
-    let known = disks::known_version(facts, volume);
     let repository = volume.repository();
     let intact =
         facts.backups.entries.iter().filter(move |entry| {
             entry.repository == repository && entry.origin == BackupOrigin::Own && !entry.is_damaged
         });
-    intact.filter_map(|entry| Some((entry, entry.description.point.as_ref()?))).filter(move |(_, point)| {
-        point.version.cluster == facts.cluster || known.is_some_and(|known| known.has_known(&point.version.cluster))
-    })
+    intact.filter_map(|entry| Some((entry, entry.description.point.as_ref()?)))
 }
 
 /// The newest backup that the volume's directory lacks.

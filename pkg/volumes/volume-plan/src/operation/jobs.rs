@@ -71,7 +71,7 @@ fn copy_version(
     let save = Task::Save(SaveTask {
         purpose: SavePurpose::Move { set_aside: version.set_aside_as().map(str::to_owned) },
         method: if version.kind == VersionKind::Current { CopyMethod::Frozen } else { CopyMethod::Live },
-        volumes: vec![VolumeToSave { location, claim, born: None, ..volume.to_send() }],
+        volumes: vec![VolumeToSave { location, claim, born: None, version: None, ..volume.to_send() }],
     });
     Ok(vec![
         PlannedJob { files: JobFiles::Node(plan.node.clone()), ..PlannedJob::new(volume, version.node, save) },

@@ -27,6 +27,7 @@ pub fn resolve(facts: &ClusterFacts, namespace: &str, spec: &OperationSpec) -> R
     for names in with_partners(facts, namespace, spec) {
         let claims: Vec<_> = names.iter().map(|name| ObjectKey::new(namespace, name)).collect();
         claims.iter().try_for_each(|claim| last_backup::require_done(facts, claim, spec))?;
+        claims.iter().try_for_each(|claim| require_rescued(facts, claim, spec))?;
         let volumes = || claims.iter().map(|claim| existing_volume(facts, claim)).collect::<Result<Vec<_>, _>>();
         plans.extend(match spec.action {
             OperationAction::Backup => volumes()?.iter().map(|volume| unchanged(facts, volume)).collect(),
@@ -45,6 +46,16 @@ pub fn resolve(facts: &ClusterFacts, namespace: &str, spec: &OperationSpec) -> R
         require_stoppable(facts, plan, spec)?;
     }
     Ok(plans)
+}
+
+/// The upkeep is about to make a directory of a copy that may be the only data left. If it cannot, `replace` gives that copy up.
+fn require_rescued(facts: &ClusterFacts, claim: &ObjectKey, spec: &OperationSpec) -> Result<(), Refusal> {
+    let waits = |volume: &LocalVolume| volume.operation().is_none() && disks::has_stranded_copy_at_home(facts, volume);
+    if !spec.replace && facts.volume_of(claim).is_some_and(waits) {
+        Err(Refusal::Unsettled(claim.clone()))
+    } else {
+        Ok(())
+    }
 }
 
 /// The other claims of the pods whose data a restore with `alone` changes. The spec's claims are one of the [`groups`].

@@ -4,7 +4,7 @@ use client::ObjectKey;
 use jiff::Timestamp;
 use volume_api::catalogue::BackupEntry;
 use volume_api::copy_rules::wants_backups;
-use volume_api::inventory::DataRole;
+use volume_api::inventory::{DataRole, HeldData};
 use volume_api::record::Beginning;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationSpec};
@@ -324,7 +324,8 @@ fn refill<'a>(
 
     // A disk has returned after a restore in its place, and may have more than the backup.
     let own = disks::directory_on(facts, volume, &volume.node);
-    let has_returned = own.is_some_and(|own| !own.is_empty && !disks::is_undone(volume, own));
+    let has_returned =
+        own.is_some_and(|own| !own.is_empty && !disks::is_undone(volume, own) && !is_earlier_copy(own, backup));
     if has_returned && !is_restore && !spec.replace && local.is_empty() {
         return Err(Refusal::EarlierDirectory(claim(), volume.node.clone()));
     }
@@ -339,6 +340,13 @@ fn refill<'a>(
         (None, None) if expects_backup && !has_newer && !has_opted_out(facts, volume) => Err(no_backup(original, spec)),
         (None, _) => Ok((DataSource::Empty, local)),
     }
+}
+
+/// Whether the directory was made from a standby copy, so that no pod has written to it, and the backup is later.
+fn is_earlier_copy(held: &HeldData, backup: Option<&BackupEntry>) -> bool {
+    let own = Recency::of_held(held);
+    held.stamp.as_ref().is_some_and(|stamp| stamp.counter.is_some())
+        && backup.is_some_and(|backup| own.compare(&Recency::of_backup(backup)).is_lt())
 }
 
 /// The earlier directories of a volume. Only a move sets its directory aside at the moment of the last write; all others may be

@@ -12,8 +12,10 @@ use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 
 pub fn next(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -> Vec<Effect> {
-    let chore =
-        put_back(facts, volume, verdict).or_else(|| stamp(facts, volume, verdict)).or_else(|| set_aside(facts, volume));
+    let chore = put_back(facts, volume, verdict)
+        .or_else(|| rescue_rival(facts, volume, verdict))
+        .or_else(|| stamp(facts, volume, verdict))
+        .or_else(|| set_aside(facts, volume));
 
     // While the volume's own directory is in doubt, a copy may be the only data left.
     let is_present =
@@ -22,7 +24,10 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -
         Some(effects) => effects,
         None if volume.is_ending() => remove(facts, volume),
         None if is_present && volume.record.operation.is_none() => {
-            rescue(facts, volume).unwrap_or_else(|| remove(facts, volume))
+            facts.nodes.keys().find_map(|node| rescue(facts, volume, node)).unwrap_or_else(|| remove(facts, volume))
+        }
+        None if disks::has_stranded_copy_at_home(facts, volume) => {
+            rescue(facts, volume, &volume.node).unwrap_or_default()
         }
         None => remove_remains(facts, volume),
     }
@@ -130,13 +135,24 @@ fn set_aside(facts: &ClusterFacts, volume: &LocalVolume) -> Option<Vec<Effect>> 
 }
 
 /// Makes a directory of a stranded copy, before the next copy replaces it. Its stamp then has it set aside, or shown as a rival.
-fn rescue(facts: &ClusterFacts, volume: &LocalVolume) -> Option<Vec<Effect>> {
-    let (node, (stamp, time)) =
-        facts.nodes.keys().find_map(|node| Some((node, disks::stranded_copy(facts, volume, node)?)))?;
+fn rescue(facts: &ClusterFacts, volume: &LocalVolume, node: &str) -> Option<Vec<Effect>> {
+    let (stamp, time) = disks::stranded_copy(facts, volume, node)?;
     let unpack = UnpackTask { location: volume.location(), time, salvages: true, ..UnpackTask::default() };
     let id = format!("{}-displaced", facts.now.strftime(ID_FORMAT));
     let activate = Task::Activate { location: volume.location(), id, time, stamp: Some(stamp.clone()) };
     Some(vec![Effect::job(volume, node, Task::Unpack(unpack)), Effect::job(volume, node, activate)])
+}
+
+/// A restored cluster shows the copy of a history that it does not know before its stamp lets pods start. That order holds only
+/// during the controller's start, so that a copy which cannot be unpacked keeps no pod waiting.
+fn rescue_rival(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -> Option<Vec<Effect>> {
+    if !facts.is_starting || *verdict != DataVerdict::Present || volume.is_ending() {
+        return None;
+    }
+    let known = disks::known_version(facts, volume).filter(|known| known.cluster != facts.cluster)?;
+    let has_rival =
+        |node: &&String| disks::stranded_copy(facts, volume, node).is_some_and(|(it, _)| !known.covers(&it.version));
+    rescue(facts, volume, facts.nodes.keys().find(has_rival)?)
 }
 
 fn remove(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
