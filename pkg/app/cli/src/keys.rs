@@ -115,8 +115,7 @@ async fn confirm_old_tokens(admin: &AdminOptions) -> anyhow::Result<()> {
         return Ok(());
     }
     let now = Timestamp::now();
-    let Some(rotated) = answers(&report).filter_map(|server| rotation::old_tokens::rotated_at(server, now)).max()
-    else {
+    let Some(rotated) = answers(&report).filter_map(|server| server.rotated_at(now)).max() else {
         eprintln!("warning: the servers run an earlier version, so pods were not checked for old tokens");
         return Ok(());
     };

@@ -7,8 +7,6 @@ use futures::future::BoxFuture;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
-use crate::server::ServerReport;
-
 const LISTS: [(&str, &str); 2] = [
     ("Pod", "/api/v1/pods?limit=500&fieldSelector=status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!="),
     ("Secret", "/api/v1/secrets?limit=500&fieldSelector=type=kubernetes.io/service-account-token"),
@@ -28,19 +26,18 @@ fn time_of(second: u64) -> Timestamp {
     Timestamp::from_second(second.cast_signed()).unwrap_or(Timestamp::MAX)
 }
 
-/// The value of [`ServerReport::service_key_age`].
+/// The seconds for which a server has surely had a key that is dated `since`.
 pub(crate) fn key_age(since: u64, now: Timestamp) -> u64 {
     now.duration_since(credible(time_of(since), now)).as_secs().max(0).cast_unsigned()
 }
 
 /// The time since which a server has signed with the present key, in Unix seconds. The age counts only if the date is in the
 /// future, because it may be much too low.
-pub fn rotated_at(server: &ServerReport, now: Timestamp) -> Option<i64> {
-    let since = server.service_key_since?;
-    Some(match server.service_key_age {
+pub(crate) fn rotated_at(since: u64, age: Option<u64>, now: Timestamp) -> i64 {
+    match age {
         Some(age) if is_in_future(time_of(since), now) => now.as_second().saturating_sub_unsigned(age),
         _ => since.cast_signed(),
-    })
+    }
 }
 
 /// The present key has signed all tokens since `rotated`. Both times are in Unix seconds.
@@ -93,12 +90,10 @@ mod tests {
 
     #[test]
     fn a_key_from_the_future_counts_from_its_first_report() {
-        let rotated = |since, on_server, here| {
-            let (service_key_since, service_key_age) = (Some(since), Some(key_age(since, time_of(on_server))));
-            rotated_at(&ServerReport { service_key_since, service_key_age, ..ServerReport::default() }, time_of(here))
-        };
-        assert_eq!([1000, 5000].map(|now| rotated(9_000_000, now, now)), [Some(1000); 2]);
-        assert_eq!(rotated(8000, 1000, 8100), Some(8000), "the server's clock is the wrong one");
+        let rotated =
+            |since, on_server, here| rotated_at(since, Some(key_age(since, time_of(on_server))), time_of(here));
+        assert_eq!([1000, 5000].map(|now| rotated(9_000_000, now, now)), [1000; 2]);
+        assert_eq!(rotated(8000, 1000, 8100), 8000, "the server's clock is the wrong one");
     }
 
     #[test]

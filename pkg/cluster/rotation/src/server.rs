@@ -70,6 +70,13 @@ pub struct ServerReport {
     pub inspection: Option<Result<ServerInspection, String>>,
 }
 
+impl ServerReport {
+    /// The time since which the server has surely signed tokens with its present key, in Unix seconds.
+    pub fn rotated_at(&self, now: Timestamp) -> Option<i64> {
+        Some(old_tokens::rotated_at(self.service_key_since?, self.service_key_age, now))
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
