@@ -53,11 +53,15 @@ impl MemberCore {
 
     /// The name of a server whose entries prove that this member has gone back.
     async fn find_newer_server(self: &Arc<Self>) -> Option<String> {
+        if let Some(Verdict::WentBack { newer_server }) = self.identity.verdict() {
+            return Some(newer_server);
+        }
+
         // The role is read before the log: a leader's log has all that it must have from its election on.
         let role = self.role();
         for (_, position, difference) in self.timeline.differences() {
             let has_gone_back = match proof(&role, &position.voters, &difference) {
-                Proof::None => false,
+                Proof::None => difference.is_diverged && self.timeline.shares_verdict_for(&position.name),
                 Proof::IfQuorumFollows => self.leader_read_index().await.is_ok(),
                 Proof::Certain => true,
             };
@@ -104,11 +108,10 @@ impl MemberCore {
 
         match (request.newer_server, request.diverged) {
             (Some(newer_server), _) if request.has_followed => {
-                self.identity.note_outdated(Verdict::WentBack { newer_server })
+                self.identity.record(Verdict::WentBack { newer_server });
+                self.timeline.news.notify_one();
             }
-            (Some(newer_server), _) => {
-                self.note_outdated_server(from, OutdatedServer { name: theirs.name, newer_server })
-            }
+            (Some(newer_server), _) => self.timeline.note_outdated(from, theirs, newer_server),
             (None, Some(diverged)) => self.timeline.note(from, theirs, diverged || difference.is_diverged),
             (None, None) => {}
         }
@@ -116,19 +119,9 @@ impl MemberCore {
         Ok(proto::CompareReply { position, diverged: difference.is_diverged, wants_report })
     }
 
-    fn note_outdated_server(&self, member: u64, server: OutdatedServer) {
-        tracing::error!(
-            server = server.name,
-            newer_server = server.newer_server,
-            "another server has gone back to older data, and stands back; see `coracle status`"
-        );
-        self.timeline.outdated.lock().insert(member, server);
-    }
-
-    /// The members that have said that they stand back, as long as they are members.
+    /// The members that stand back, as long as they are members.
     pub(crate) fn outdated_servers(&self) -> Vec<OutdatedServer> {
         let members = self.nodes();
-        let outdated = self.timeline.outdated.lock();
-        outdated.iter().filter(|(id, _)| members.contains_key(id)).map(|(_, server)| server.clone()).collect()
+        self.timeline.outdated().into_iter().filter(|(id, _)| members.contains_key(id)).map(|(_, it)| it).collect()
     }
 }

@@ -54,6 +54,7 @@ async fn expect_standing_back(cluster: &Cluster, outdated: &[u64], newer: u64) {
     }
     let newer = &cluster.nodes[&newer];
     assert_eq!(newer.verdict(), None);
+    eventually("the newer member can name each", || newer.outdated_servers().len() == outdated.len()).await;
     assert!(newer.store().get(b"/fork/0").is_none(), "the timelines are mixed");
 }
 
@@ -120,6 +121,24 @@ async fn a_restored_quorum_stands_back_however_far_it_has_come() {
     }
 }
 
+/// A leader that has just been elected cannot tell who follows it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_shares_the_verdict_of_another_on_its_timeline() {
+    let mut cluster = two_of_three_restored().await;
+    cluster.start(1).await;
+    cluster.start(2).await;
+    write_some(&cluster, 1, "/fork", 1).await;
+    cluster.settle().await;
+    let leader = cluster.nodes[&1].leader().unwrap();
+    let (follower, position) = (3 - leader, cluster.nodes[&leader].core().timeline.position().unwrap());
+    cluster.kill(leader).await;
+
+    cluster.nodes[&follower].core().timeline.note_outdated(leader, position, name(3));
+    cluster.start(3).await;
+    expect_standing_back(&cluster, &[follower], 3).await;
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_members_that_meet_the_newest_in_time_follow_it() {
     let mut cluster = two_of_three_restored().await;
@@ -147,5 +166,7 @@ async fn a_disk_from_before_the_others_joined_stops_only_its_own_member() {
     eventually("it stands back", || first.verdict().is_some()).await;
     cluster.write(3, "/after").await;
     assert!([2, 3].iter().all(|id| cluster.nodes[id].verdict().is_none()));
+    let names_it = |id: &u64| cluster.nodes[id].outdated_servers().iter().any(|server| server.name == name(1));
+    eventually("another member names it", || [2, 3].iter().any(names_it)).await;
     cluster.stop().await;
 }

@@ -30,7 +30,7 @@ pub(crate) struct Sighting {
     at: Instant,
 }
 
-/// A member that has said that it went back, and stands back.
+/// A member that has gone back, and stands back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutdatedServer {
     pub name: String,
@@ -43,9 +43,10 @@ pub(crate) struct Timeline {
     name: String,
     voters: Mutex<VoterSet>,
     sightings: Mutex<BTreeMap<u64, Sighting>>,
-    /// Signals a new sighting.
+    /// Signals a new sighting, or news of a member that stands back.
     pub(crate) news: Notify,
-    pub(crate) outdated: Mutex<BTreeMap<u64, OutdatedServer>>,
+    /// The members that stand back, each with its last position.
+    outdated: Mutex<BTreeMap<u64, (OutdatedServer, LogPosition)>>,
 }
 
 impl Timeline {
@@ -128,6 +129,11 @@ impl Timeline {
 
     /// Records the result of a comparison. `is_diverged` has the findings of both sides.
     pub(crate) fn note(&self, member: u64, position: LogPosition, is_diverged: bool) {
+        // Its log may be from before this member joined, and then it has no way to say so.
+        if is_diverged && position.voters.precedes(&self.voters()) {
+            self.note_outdated(member, position.clone(), self.name.clone());
+        }
+
         let sighting = Sighting { position, is_diverged, at: Instant::now() };
         if self.difference_of(&sighting).is_some() {
             self.sightings.lock().insert(member, sighting);
@@ -135,6 +141,34 @@ impl Timeline {
         } else {
             self.sightings.lock().remove(&member);
         }
+    }
+
+    /// Records that the member at `position` stands back for `newer_server`.
+    pub(crate) fn note_outdated(&self, member: u64, position: LogPosition, newer_server: String) {
+        let server = OutdatedServer { name: position.name.clone(), newer_server };
+        if self.outdated.lock().insert(member, (server.clone(), position)).is_none() {
+            tracing::error!(
+                server = server.name,
+                newer_server = server.newer_server,
+                "another server has gone back to older data, and stands back; see `coracle status`"
+            );
+        }
+        self.news.notify_one();
+    }
+
+    pub(crate) fn outdated(&self) -> Vec<(u64, OutdatedServer)> {
+        self.outdated.lock().iter().map(|(member, (server, _))| (*member, server.clone())).collect()
+    }
+
+    /// Whether a member has stood back for `newer_server` whose log reaches over all that this one has committed. If this
+    /// member has diverged from that server too, it is on the same outdated timeline.
+    pub(crate) fn shares_verdict_for(&self, newer_server: &str) -> bool {
+        let committed = self.log.committed().map(|id| id.index());
+        let outdated = self.outdated.lock().clone();
+        outdated.into_values().filter(|(server, _)| server.newer_server == newer_server).any(|(_, theirs)| {
+            theirs.last.map(|last| last.id.index()) >= committed
+                && self.difference_to(&theirs).is_ok_and(|difference| !difference.is_diverged)
+        })
     }
 
     /// `None` once the difference does not matter any more, as when this member has caught up.

@@ -35,6 +35,13 @@ pub(crate) struct VoterSet {
     pub(crate) index: u64,
 }
 
+impl VoterSet {
+    /// Of two diverged timelines, the one with the earlier voters has gone back to before their change.
+    pub(crate) fn precedes(&self, other: &Self) -> bool {
+        self.ids != other.ids && self.index < other.index
+    }
+}
+
 /// How far a member has come on its timeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogPosition {
@@ -127,9 +134,12 @@ pub(crate) enum Proof {
 /// A quorum that lacks a committed entry has forgotten it, because it shares a member with the quorum that committed it.
 /// So the side that can elect a leader is the one that went back. Neither clocks nor the lengths of the logs decide.
 pub(crate) fn proof(own: &Role, their_voters: &VoterSet, difference: &Difference) -> Proof {
-    // With different voters, each side can have a quorum. One of them has gone back to before the change.
-    if difference.is_diverged && own.voters.ids != their_voters.ids && own.voters.index != their_voters.index {
-        return if own.voters.index < their_voters.index { Proof::Certain } else { Proof::None };
+    // With different voters, each side can have a quorum.
+    if difference.is_diverged && own.voters.precedes(their_voters) {
+        return Proof::Certain;
+    }
+    if difference.is_diverged && their_voters.precedes(&own.voters) {
+        return Proof::None;
     }
     if own.is_only_voter && (difference.is_diverged || difference.committed_term.is_some()) {
         return Proof::Certain;
