@@ -29,6 +29,8 @@ pub enum DepartureError {
     NoApplications,
     #[error("that cluster has the data from before this server's cluster was reset or restored")]
     OlderTimeline,
+    #[error("this server's cluster works, and one of its machines has founded that cluster after it lost its data")]
+    ReinstalledPeer,
 }
 
 impl Departure<'_> {
@@ -46,7 +48,7 @@ impl Departure<'_> {
 }
 
 /// Whether the two clusters are timelines of one.
-pub(crate) fn are_related(own: &StoreOwner, other: &ClusterTimeline) -> bool {
+pub fn are_related(own: &StoreOwner, other: &ClusterTimeline) -> bool {
     let mut ours = own.cluster.iter().chain(&own.earlier);
     ours.any(|id| other.cluster == Some(*id) || other.earlier.contains(id))
 }
@@ -54,11 +56,23 @@ pub(crate) fn are_related(own: &StoreOwner, other: &ClusterTimeline) -> bool {
 /// Whether the cluster at `url` cannot be mistaken for that of the data directory: it has another token, and it is on none
 /// of the machines of `peers`, which are the addresses of the other servers.
 pub fn is_distinct(data_dir: &Path, peers: &[String], url: &str, token: &str) -> bool {
-    let own = std::fs::read_to_string(data_dir.join("server/token")).unwrap_or_default();
-    let (Ok(own), Ok(given)) = (JoinToken::parse(&own), JoinToken::parse(token)) else { return false };
-    let machine = resolve(&join::server_address(url).unwrap_or_default());
+    has_own_secret(data_dir, token) == Some(false) && !is_on_peer(peers, url)
+}
 
-    own.secret != given.secret && !peers.iter().flat_map(|peer| resolve(peer)).any(|ip| machine.contains(&ip))
+/// Whether an unrelated cluster at `url` has the token of the data directory, and is on the machine of one of its `peers`.
+pub fn is_of_reinstalled_peer(data_dir: &Path, peers: &[String], url: &str, token: &str) -> bool {
+    has_own_secret(data_dir, token) == Some(true) && is_on_peer(peers, url)
+}
+
+/// `None` if a token cannot be read.
+fn has_own_secret(data_dir: &Path, token: &str) -> Option<bool> {
+    let own = std::fs::read_to_string(data_dir.join("server/token")).ok()?;
+    Some(JoinToken::parse(&own).ok()?.secret == JoinToken::parse(token).ok()?.secret)
+}
+
+fn is_on_peer(peers: &[String], url: &str) -> bool {
+    let machine = resolve(&join::server_address(url).unwrap_or_default());
+    peers.iter().flat_map(|peer| resolve(peer)).any(|ip| machine.contains(&ip))
 }
 
 fn resolve(address: &str) -> Vec<IpAddr> {
@@ -118,5 +132,10 @@ mod tests {
             &format!("K10{}::server:own", "b".repeat(64))
         ));
         assert!(!is_distinct(dir.path(), &peers, "https://192.0.2.1:6443", "other"));
+
+        for (host, token, expected) in [(1, "own", true), (1, "other", false), (9, "own", false)] {
+            let url = format!("https://192.0.2.{host}:6443");
+            assert_eq!(is_of_reinstalled_peer(dir.path(), &peers, &url, token), expected, "{url} {token}");
+        }
     }
 }

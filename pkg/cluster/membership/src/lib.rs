@@ -20,6 +20,7 @@ pub mod unused;
 pub use joining_server::{JoiningServer, RequestMembership, ServerAdmission};
 pub use members::{Error, Members};
 pub use quorum::{keep_verdict, recorded_verdict, removal, wait_for_others, wait_until_removed, warn_if_even};
+pub use raft::Verdict;
 pub use raft::offline::{StoreOwner, owner as store_owner};
 pub use server_directory::ServerDirectory;
 pub use start_error::StartError;

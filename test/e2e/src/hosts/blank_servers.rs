@@ -96,6 +96,7 @@ pub fn no_way_leads_into_it() -> anyhow::Result<()> {
             ensure!(of_real.remedy.contains(&format!("on the server at {}", hosts[0].address)), "{of_real:?}");
             let of_blank = verdict(&hosts[0], "", "it had the address before this cluster")?;
             hosts[0].coracle("kubectl get configmap late")?;
+            refused(&hosts[1], &rejoin, &["one of its machines has founded that cluster", "nothing was changed"])?;
             Ok(of_blank)
         })?;
         step("the remedy leads to the data", || {

@@ -13,9 +13,10 @@ use config::machine::RejoinOptions;
 use join::ClusterClient;
 use join::protocol::{ClusterInfoResponse, ClusterTimeline};
 use join::redirection::{self, JoinRedirection};
-use membership::departure::{self, Departure};
+use membership::departure::{self, Departure, DepartureError};
 use membership::reset::describe_aside;
 use membership::unused::StoreContents;
+use membership::{StartError, Verdict};
 
 use super::local_data;
 use crate::local_service::{LocalService, until};
@@ -87,6 +88,26 @@ async fn store_contents(data_dir: &Path) -> Option<StoreContents> {
     tokio::time::timeout(LOCAL_LIMIT, asking).await.ok()?
 }
 
+/// The kernel of a server that has just ended keeps the virtual IP for some seconds, and refuses connections to it.
+async fn find_cluster(url: &str, token: &str, is_token_given: bool, is_vip: bool) -> anyhow::Result<ClusterClient> {
+    let find = async || match ClusterClient::find(url, token, None).await {
+        Err(error @ join::Error::Server { .. }) => Err(error.into()),
+        answer => Ok(answer),
+    };
+    match until(if is_vip { ELECTION_LIMIT } else { Duration::ZERO }, find).await? {
+        Err(join::Error::Token(join::TokenProblem::NotThisServer { .. })) if !is_token_given => {
+            bail!("this machine's token is not for the cluster at {url}; give that cluster's token as --token")
+        }
+        found => Ok(found?),
+    }
+}
+
+/// Whether this machine's server runs, and has a quorum.
+async fn is_ready_here(data_dir: &Path) -> bool {
+    let Ok(client) = server::local_access::client(data_dir).await else { return false };
+    matches!(tokio::time::timeout(LOCAL_LIMIT, raw::get(&client, "/readyz")).await, Ok(Ok(_)))
+}
+
 impl Rejoin {
     async fn check(options: &RejoinOptions) -> anyhow::Result<Self> {
         let service = LocalService::only(options.data_dir.as_deref())?;
@@ -109,7 +130,7 @@ impl Rejoin {
             .clone()
             .or(earlier_url)
             .or(configured)
-            .or(at_vip)
+            .or_else(|| at_vip.clone())
             .context("give a working server as --server")?;
         let given = options.token.read()?;
         let is_token_given = given.is_some();
@@ -118,7 +139,7 @@ impl Rejoin {
             None => known_token(&service)?.ok_or(join::Error::TokenNeeded)?,
         };
 
-        let cluster = ClusterClient::find(&url, &token, None).await?;
+        let cluster = find_cluster(&url, &token, is_token_given, at_vip.as_ref() == Some(&url)).await?;
         let ClusterInfoResponse { timeline, has_applications, .. } = cluster.cluster_info().await?;
         if service.role() == "server" {
             cluster.check_server_token().await?;
@@ -148,7 +169,7 @@ impl Rejoin {
         }
 
         self.service.stop().await?;
-        let reviewed = self.check_works_alone().await.and_then(|()| match has_data {
+        let reviewed = self.check_works_alone(is_member).await.and_then(|()| match has_data {
             // A member has only a copy of the cluster's store. That must not displace the data of an earlier run of this command.
             true if is_member => set_aside::keep_older(&self.data_dir, "server"),
             true => set_aside::review_older(&self.data_dir, "server", !self.is_confirmed),
@@ -183,14 +204,20 @@ impl Rejoin {
             destination_has_applications: self.has_applications,
             is_chosen: false,
         };
-        if departure.check().is_err()
-            && let Some(contents) = store_contents(&self.data_dir).await
-        {
+        let is_stranger = !departure::are_related(own, &self.timeline);
+        let mut is_reinstalled_peer = false;
+        if is_stranger && let Some(contents) = store_contents(&self.data_dir).await {
+            is_reinstalled_peer = contents.has_applications
+                && departure::is_of_reinstalled_peer(&self.data_dir, &contents.peers, &self.url, &self.token)
+                && is_ready_here(&self.data_dir).await;
             departure.has_applications = contents.has_applications;
             departure.is_chosen =
                 self.is_token_given && departure::is_distinct(&self.data_dir, &contents.peers, &self.url, &self.token);
         }
-        let Err(error) = departure.check() else { return Ok(()) };
+        let Some(error) = departure.check().err().or(is_reinstalled_peer.then_some(DepartureError::ReinstalledPeer))
+        else {
+            return Ok(());
+        };
 
         let finding = format!("{}: {error}. Run this command on the servers of that cluster instead", self.url);
         if !self.is_confirmed && is_at_terminal() {
@@ -206,17 +233,23 @@ impl Rejoin {
     }
 
     /// The URL may have led to this very server, or the others may need its vote.
-    async fn check_works_alone(&self) -> anyhow::Result<()> {
+    async fn check_works_alone(&self, is_member: bool) -> anyhow::Result<()> {
         let client = self.cluster.with_token()?;
         let is_ready = async || Ok(tokio::time::timeout(ELECTION_LIMIT, raw::get(&client, "/readyz")).await??);
-        if until(ELECTION_LIMIT, is_ready).await.is_err() {
-            bail!(
-                "{} is not ready without this server, so the data stays. Run this command on the machine that has to join. \
-                 If that is this one, first run `coracle server remove` on another server",
-                self.url
-            );
+        if until(ELECTION_LIMIT, is_ready).await.is_ok() {
+            return Ok(());
         }
-        Ok(())
+
+        let advice = match membership::recorded_verdict(&self.data_dir) {
+            Ok(Some(StartError::Outdated(Verdict::WentBack { newer_server }))) => {
+                format!("First run `coracle server --cluster-reset` on {newer_server}")
+            }
+            _ if is_member => "Run this command on the machine that has to join. If that is this one, first run \
+                               `coracle server remove` on another server"
+                .to_owned(),
+            _ => "`coracle status` on one of that cluster's servers says what it needs".to_owned(),
+        };
+        bail!("{} is not ready without this server, so the data stays. {advice}", self.url)
     }
 
     async fn prepare_agent(&self) -> anyhow::Result<()> {
