@@ -56,7 +56,7 @@ async fn a_log_that_was_cut_short_is_damage() {
     // The reset has set the damaged store aside, from where it can still be read.
     let old = said.split('`').find_map(|command| command.strip_prefix("coracle recover ")).unwrap();
     let (is_ok, said) = run(directory, &format!("recover {old} --dry-run --kubeconfig=kubeconfig"));
-    assert!(is_ok && said.contains("db-old-"), "{said}");
+    assert!(is_ok && said.contains("db-old-") && !said.contains("Later changes"), "its age is unknown: {said}");
     let (is_ok, said) = run(directory, &format!("snapshot restore {old}"));
     assert!(is_ok, "{said}");
     assert_eq!(names(directory).await, ["saved", "early"]);

@@ -65,6 +65,11 @@ async fn reset_or_restore(options: &ServerOptions) -> anyhow::Result<()> {
         println!("Now start it without --cluster-reset. Other servers stop when they come back, and say why. On each,");
     }
     println!("run `coracle machine rejoin --server https://THIS_SERVER:6443`, or start the server once with --resync.");
+    if options.member.non_voting {
+        println!(
+            "If the cluster had two servers, first give the other one `non-voting: true`, because this one votes now."
+        );
+    }
     Ok(())
 }
 

@@ -69,6 +69,6 @@ fn name_of(directory: &Path) -> Cow<'_, str> {
 fn keep(data_dir: &Path, older: &Path) -> anyhow::Result<()> {
     let kept = kept_path(data_dir, older);
     durable::rename(older, &kept).with_context(|| older.display().to_string())?;
-    eprintln!("The older data is now in {0}. `coracle recover {0}` brings it back.", kept.display());
+    eprintln!("That data is kept in {0}. `coracle recover {0}` brings it back.", kept.display());
     Ok(())
 }

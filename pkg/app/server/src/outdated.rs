@@ -42,7 +42,7 @@ pub fn problem(server: &OutdatedServer, has_leader: bool) -> Problem {
     } else {
         format!(
             "Run `coracle server --cluster-reset` on {newer_server}, and then `coracle machine rejoin` on each other server. To \
-             keep the data of {name} instead, and lose those writes, run the reset there."
+             keep the data of {name} instead, and lose those writes, stop the other servers and run the reset there."
         )
     };
     Problem::new(area::SERVERS, "ServerOutdated", name, message, &remedy)

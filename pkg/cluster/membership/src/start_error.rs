@@ -57,7 +57,8 @@ fn way_out(verdict: &Verdict) -> String {
         Verdict::Replaced => REJOIN.to_owned(),
         Verdict::WentBack { newer_server } => format!(
             "run `coracle machine rejoin` here, once {newer_server} is ready. If it has no quorum, it first takes over with \
-             `coracle server --cluster-reset`. To keep this server's data instead, and lose those writes, run that reset here"
+             `coracle server --cluster-reset`. To keep this server's data instead, and lose those writes, stop the other \
+             servers and run that reset here"
         ),
     }
 }

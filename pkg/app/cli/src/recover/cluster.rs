@@ -72,10 +72,7 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
         ran: objects.running(),
     };
 
-    println!(
-        "This machine's server gets {}. Later changes of objects are lost.",
-        states::describe(&found.path, &found.archive)
-    );
+    println!("This machine's server gets {}", describe_loss(&found));
     if !settings.is_empty() {
         println!("{} gets {}.", server.drop_in().display(), Vec::from_iter(settings.keys().cloned()).join(", "));
     }
@@ -97,6 +94,14 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     found.replaces = ended_timelines(request, found.replaces.take(), replaced).await;
     journal.restored = replace_store(request, &server, &settings, found).context(AGAIN)?;
     complete(request, &server, journal).await.context(AGAIN)
+}
+
+/// An old store has only the time at which it was set aside. Its timeline may have parted from the present one long before.
+fn describe_loss(found: &SnapshotSource) -> String {
+    if backup::old_store::is_in(&found.path) {
+        return format!("the store in {}. All changes of objects that it lacks are lost.", found.path.display());
+    }
+    format!("{}. Later changes of objects are lost.", states::describe(&found.path, &found.archive))
 }
 
 /// This machine's `old` cluster has written to the bucket since the plan, and would otherwise count as a second timeline.
