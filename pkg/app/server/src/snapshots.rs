@@ -23,6 +23,7 @@ use volume_relay::BackupPlace;
 use crate::backup_audit;
 use crate::context::ServerContext;
 
+const NO_QUORUM: &str = "this server reaches no quorum, so the snapshot may lack the newest changes";
 /// How often a client that waits for a snapshot gets its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -128,7 +129,9 @@ impl SnapshotService for SnapshotApi {
         let saving = Arc::<SaveHandle>::default();
         let watched = saving.clone();
         let task = spawn_returning(async move {
-            let saved = keeper.save(&request.name, watched).await.map_err(api_error)?;
+            let saved = keeper.save(&request.name, watched.clone()).await.map_err(api_error)?;
+            let warnings =
+                Vec::from_iter(warning.as_deref().into_iter().chain(watched.lacks_quorum().then_some(NO_QUORUM)));
             let failed = |error| {
                 let name = &saved.name;
                 ApiError::service_unavailable(format!(
@@ -144,7 +147,7 @@ impl SnapshotService for SnapshotApi {
                 directory: keeper.directory().to_owned(),
                 snapshots: vec![json!(saved)],
                 uploaded,
-                warning,
+                warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
             })
         });
         Ok(InProgress { saving, task }.into_stream())

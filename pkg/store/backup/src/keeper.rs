@@ -185,6 +185,7 @@ impl SnapshotKeeper {
         if let Err(error) = self.0.source.storage.read_barrier().await {
             // An old snapshot is better than none.
             tracing::warn!(%error, "no quorum of servers answers; saving this server's state, which may be old");
+            saving.note_lack_of_quorum();
         }
         let name = name.to_owned();
         self.blocking(move |source| {

@@ -10,6 +10,7 @@ pub struct SaveHandle {
     written: AtomicU64,
     checked: AtomicU64,
     cancelled: AtomicBool,
+    lacks_quorum: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,6 +32,15 @@ impl SaveHandle {
     /// Whether it was cancelled.
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Acquire)
+    }
+
+    /// Whether no quorum has confirmed that the saved state was the newest.
+    pub fn lacks_quorum(&self) -> bool {
+        self.lacks_quorum.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_lack_of_quorum(&self) {
+        self.lacks_quorum.store(true, Ordering::Release);
     }
 
     pub fn progress(&self) -> SaveProgress {

@@ -24,12 +24,13 @@ pub enum Takeover<'a> {
     Restore { snapshot: &'a str, in_snapshot: &'a BTreeSet<usize> },
 }
 
-/// Returns the file, and the entries of the ledger that it must have.
+/// Returns the file, and the entries of the ledger that it must have. After a warning, the administrator saves another.
 pub async fn save_snapshot(cluster: &Cluster, server: &Host) -> Result<(String, BTreeSet<usize>)> {
     loop {
         let owed = cluster.ledger.owed();
         let (_, output) = cluster.coracle(server, "snapshot save").await?;
-        if let Some((file, _)) = output.lines().find_map(|line| line.split_once(" saved: ")) {
+        let saved = output.lines().find_map(|line| line.split_once(" saved: "));
+        if let Some((file, _)) = saved.filter(|_| !output.contains("may lack the newest changes")) {
             return Ok((file.to_owned(), owed));
         }
         sleep(SAVE_AGAIN_AFTER).await;
