@@ -67,7 +67,7 @@ async fn reset_or_restore(options: &ServerOptions) -> anyhow::Result<()> {
     println!("run `coracle machine rejoin --server https://THIS_SERVER:6443`, or start the server once with --resync.");
     if options.member.non_voting {
         println!(
-            "If the cluster had two servers, first give the other one `non-voting: true`, because this one votes now."
+            "This server votes now. If there is just one other, first give it `server: URL` and `non-voting: true`."
         );
     }
     Ok(())

@@ -176,7 +176,9 @@ impl Rejoin {
             false => Ok(()),
         });
         if let Err(error) = reviewed {
-            if self.service.can_start() {
+            // An outdated server would only end again, and its error would hide this one.
+            let is_outdated = matches!(membership::recorded_verdict(&self.data_dir), Ok(Some(_)));
+            if self.service.can_start() && !is_outdated {
                 self.service.start_until(false, async || Ok(())).await.with_context(|| format!("{error:#}"))?;
             }
             return Err(error);
