@@ -93,6 +93,15 @@ impl StatefulSetController {
             template::selector(Some(&set.spec.selector)).is_ok_and(|selector| pod.matches(&selector))
         });
         owner::settle(&self.expectations, change).into_iter().chain(affected).for_each(|key| self.queue.add(key));
+
+        // A set that was deleted and created again waits for the names of its predecessor's pods. Its retries may be
+        // minutes apart by the time those have ended.
+        if change.new.is_none()
+            && let Some((name, _)) = change.key.name.rsplit_once('-')
+            && let Some(set) = self.sets.get(&change.key.namespace, name)
+        {
+            self.queue.add(ObjectKey::of(&*set));
+        }
     }
 
     /// A pod may be waiting for the deletion of an earlier claim of the same name.
