@@ -35,6 +35,12 @@ pub fn wipe(disk: &Path) -> io::Result<()> {
     fs::create_dir(disk)
 }
 
+/// The server that a store's verdict names as the one with the newer data. The error of each start names it too.
+pub fn newer_server_of(disk: &Path) -> Option<String> {
+    let verdict = fs::read_to_string(disk.join("server/db/OUTDATED")).ok()?;
+    verdict.trim_end().strip_prefix("went-back ").map(str::to_owned)
+}
+
 /// The entries of the ledger in the store's files. It searches the bytes, so that no code of the product judges itself.
 pub fn entries_on(disk: &Path) -> io::Result<BTreeSet<usize>> {
     let mut found = BTreeSet::new();

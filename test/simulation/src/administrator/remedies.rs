@@ -15,6 +15,8 @@ use crate::disks;
 use crate::rules::{equal_data, no_empty_cluster, stands_back};
 
 const LIMIT: Duration = Duration::from_mins(2);
+/// The time that the administrator gives servers to elect a leader, before following the advice of an outdated one.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
 /// What the administrator knows of a server.
@@ -25,6 +27,8 @@ struct ServerState {
     /// It says that it is outdated, or the administrator has gone on without it.
     is_outdated: bool,
     is_blank: bool,
+    /// The error of an outdated server names this one as having the newer data.
+    is_named_as_newer: bool,
     /// The number of the newest entry of the ledger on its disk.
     newest: Option<usize>,
 }
@@ -39,7 +43,7 @@ enum Remedy {
     ResetOn(usize),
 }
 
-fn choose(servers: &[ServerState]) -> Remedy {
+fn choose(servers: &[ServerState], waited: Duration) -> Remedy {
     if servers.iter().all(|server| server.is_ready && !server.is_outdated) {
         return Remedy::NotNeeded;
     }
@@ -48,6 +52,11 @@ fn choose(servers: &[ServerState]) -> Remedy {
     if let Some(ready) = sound.iter().find(|at| servers[**at].is_ready) {
         let is_any_outdated = servers.iter().any(|server| server.is_outdated);
         return if is_any_outdated { Remedy::RejoinThrough(*ready) } else { Remedy::Wait };
+    }
+
+    // A follower that has missed the verdict of its leader stays on the older timeline, and forms no quorum with the newer one.
+    if let Some(named) = sound.iter().find(|at| servers[**at].is_named_as_newer && waited > ELECTION_PATIENCE) {
+        return Remedy::ResetOn(*named);
     }
 
     let voters = servers.iter().filter(|server| server.votes).count();
@@ -69,7 +78,7 @@ impl Administrator<'_> {
                 bail!("equal_data: all of them are ready, but {difference}");
             }
 
-            match choose(&states) {
+            match choose(&states, begun.elapsed()) {
                 Remedy::NotNeeded => return Ok(()),
                 _ if begun.elapsed() > LIMIT => match no_empty_cluster::violation(cluster).await {
                     Some(violation) => bail!("no_empty_cluster: {violation}"),
@@ -85,6 +94,8 @@ impl Administrator<'_> {
     async fn look(&self) -> Result<Vec<ServerState>> {
         let cluster = self.cluster;
         let answers = join_all(cluster.servers().iter().map(|server| cluster.api_of(server).get_text("/readyz"))).await;
+        let named =
+            Vec::from_iter(cluster.servers().iter().filter_map(|server| disks::newer_server_of(&server.disk())));
         let mut states = Vec::new();
         for (server, answer) in cluster.servers().iter().zip(answers) {
             states.push(ServerState {
@@ -92,6 +103,7 @@ impl Administrator<'_> {
                 votes: server.votes.get(),
                 is_outdated: server.is_dropped.get() || stands_back::is_told(&cluster.history.records(), &server.name),
                 is_blank: server.is_blank.get(),
+                is_named_as_newer: named.contains(&server.name),
                 newest: if answer.is_ok() { None } else { disks::entries_on(&server.disk())?.pop_last() },
             });
         }
@@ -133,11 +145,21 @@ mod tests {
         let (ready, outdated) = (ServerState { is_ready: true, ..voter }, ServerState { is_outdated: true, ..voter });
         let blank = ServerState { is_blank: true, ..voter };
 
-        assert_eq!(choose(&[ready, ready, ready]), Remedy::NotNeeded);
-        assert_eq!(choose(&[voter, voter, voter]), Remedy::Wait);
-        assert_eq!(choose(&[blank, voter, voter]), Remedy::Wait);
-        assert_eq!(choose(&[outdated, ready, ready]), Remedy::RejoinThrough(1));
-        assert_eq!(choose(&[outdated, outdated, voter]), Remedy::ResetOn(2));
-        assert_eq!(choose(&[blank, ServerState::default()]), Remedy::ResetOn(1));
+        assert_eq!(choose(&[ready, ready, ready], Duration::ZERO), Remedy::NotNeeded);
+        assert_eq!(choose(&[voter, voter, voter], Duration::ZERO), Remedy::Wait);
+        assert_eq!(choose(&[blank, voter, voter], Duration::ZERO), Remedy::Wait);
+        assert_eq!(choose(&[outdated, ready, ready], Duration::ZERO), Remedy::RejoinThrough(1));
+        assert_eq!(choose(&[outdated, outdated, voter], Duration::ZERO), Remedy::ResetOn(2));
+        assert_eq!(choose(&[blank, ServerState::default()], Duration::ZERO), Remedy::ResetOn(1));
+    }
+
+    #[test]
+    fn servers_that_elect_no_leader_get_the_reset_that_an_outdated_one_advises() {
+        let voter = ServerState { votes: true, newest: Some(9), ..ServerState::default() };
+        let outdated = ServerState { is_outdated: true, ..voter };
+        let newer = ServerState { is_named_as_newer: true, newest: Some(5), ..voter };
+
+        assert_eq!(choose(&[outdated, voter, newer], LOOK_EVERY), Remedy::Wait);
+        assert_eq!(choose(&[outdated, voter, newer], LIMIT / 2), Remedy::ResetOn(2));
     }
 }
