@@ -79,8 +79,18 @@ pub struct State {
     /// The server does not know the headers of checksums.
     pub refuses_checksums: bool,
     pub refuses_deletions: bool,
+    /// The objects behind delete markers, each with the time of its marker.
+    pub hidden: BTreeMap<String, (Object, Timestamp)>,
     /// The method and key of each request that got an answer. A list has an empty key.
     pub requests: Vec<(http::Method, String)>,
+}
+
+impl State {
+    /// Deletes all objects, as in a bucket with versioning.
+    pub fn hide_all(&mut self) {
+        let objects = std::mem::take(&mut self.objects).into_iter();
+        self.hidden.extend(objects.map(|(key, object)| (key, (object, Timestamp::now()))));
+    }
 }
 
 /// Serves in a thread of its own until it is dropped.

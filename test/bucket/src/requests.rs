@@ -129,11 +129,27 @@ fn put(state: &mut State, key: String, head: &Parts, body: Bytes) -> Answer {
     answer
 }
 
+/// It has one page, and leaves out the objects that are not hidden.
+fn list_hidden(state: &State, prefix: &str) -> Answer {
+    let rows = state.hidden.iter().filter(|(key, _)| key.starts_with(prefix)).map(|(key, (object, deleted))| {
+        format!(
+            "<DeleteMarker><Key>{key}</Key><IsLatest>true</IsLatest><LastModified>{deleted:.3}</LastModified></DeleteMarker>\
+             <Version><Key>{key}</Key><IsLatest>false</IsLatest><LastModified>{:.3}</LastModified></Version>",
+            object.modified
+        )
+    });
+    Response::builder().body(format!("<ListVersionsResult>{}</ListVersionsResult>", String::from_iter(rows)).into())
+}
+
 /// The token for the next page is the last key that this one stands for.
 fn list(state: &State, query: &str) -> Answer {
     let query: BTreeMap<_, _> = form_urlencoded::parse(query.as_bytes()).collect();
     let [prefix, after, token] =
         ["prefix", "start-after", "continuation-token"].map(|name| query.get(name).map_or("", |value| value));
+    if query.contains_key("versions") {
+        return list_hidden(state, prefix);
+    }
+
     let mut rows = Vec::new();
     let mut directories = BTreeSet::new();
     let mut last = "";

@@ -46,7 +46,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
     (2, &["scheduler-config"]),
     (2, &["drain", "node-conditions"]),
-    (3, &["acme", "built-in-pods", "reachability", "volume-api"]),
+    (3, &["acme", "built-in-pods", "reachability", "volume-api", "workload-needs"]),
     (4, &["gateway-proxy", "volume-copy", "volume-plan"]),
     (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
     (

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use crate::lab::{LabServer, write};
 use crate::running::CONFIG;
 
-fn setup_line(bucket: &bucket::Server, folder: &str) -> String {
+pub fn setup_line(bucket: &bucket::Server, folder: &str) -> String {
     format!("backup setup {}/{folder} --access-key=test --secret-key=hush", bucket.url())
 }
 

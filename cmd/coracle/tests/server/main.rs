@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed expectation is what a test is for")]
 
 mod add_ons;
+mod backup_places;
 mod backup_setup;
 mod backups;
 mod cluster_settings;

@@ -1,6 +1,7 @@
 //! This machine's server or agent: its settings, and how a command stops and starts it.
 
-use std::fs::File;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -8,11 +9,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use component_base::programs;
+use component_base::{durable, programs};
+use config::config_file::drop_in_directory;
 use config::effective::EffectiveSettings;
 use config::invocation::ServiceInvocation;
 use config::{files, openrc, unit};
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 
 /// For a start or a stop.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -61,6 +64,40 @@ impl LocalService {
 
     pub fn data_dir(&self) -> PathBuf {
         self.setting("data-dir").into()
+    }
+
+    pub fn drop_in_named(&self, name: &str) -> PathBuf {
+        drop_in_directory(Path::new(&self.setting("config"))).join(name)
+    }
+
+    /// The last file in the drop-in directory that has this key.
+    pub fn drop_in_with(&self, key: &str) -> Option<PathBuf> {
+        let files = fs::read_dir(self.drop_in_named("")).ok()?.flatten().map(|entry| entry.path());
+        let has_key = |text: String| text.lines().any(|line| line.split_once(':').is_some_and(|(own, _)| own == key));
+        files
+            .filter(|file| file.extension() == Some("yaml".as_ref()) && fs::read_to_string(file).is_ok_and(has_key))
+            .max()
+    }
+
+    /// Writes to a file in the drop-in directory, and keeps that file's other keys.
+    pub fn add_settings(&self, file: &Path, added: &BTreeMap<String, String>) -> anyhow::Result<()> {
+        if added.is_empty() {
+            return Ok(());
+        }
+
+        let mut added = added.clone();
+        let config = PathBuf::from(self.setting("config"));
+        config::recovery_file::keep_files(&mut added, config.parent().unwrap_or(&config))?;
+
+        let earlier = if file.exists() { fs::read_to_string(file)? } else { String::new() };
+        let is_kept = |line: &&str| line.split_once(':').is_none_or(|(key, _)| !added.contains_key(key));
+        let mut lines: Vec<String> = earlier.lines().filter(is_kept).map(str::to_owned).collect();
+        for (key, text) in added {
+            lines.push(format!("{key}: {}", text.parse().map_or_else(|_| json!(text), Value::Bool)));
+        }
+
+        fs::create_dir_all(file.parent().unwrap_or(file)).with_context(|| file.display().to_string())?;
+        Ok(durable::write_private(file, (lines.join("\n") + "\n").as_bytes())?)
     }
 
     fn is_unit(&self) -> bool {

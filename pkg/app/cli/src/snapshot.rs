@@ -5,11 +5,12 @@ mod hand_written;
 mod lines;
 pub(crate) mod revocations;
 pub(crate) mod source;
-mod volume_drill;
+mod survival;
+pub(crate) mod volume_drill;
 pub(crate) mod volume_place;
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 
 use admin_api::paths::{SNAPSHOTS_PATH, snapshot_path};
@@ -18,6 +19,7 @@ use admin_api::snapshots::{
 };
 use anyhow::{Context as _, anyhow, bail};
 use backup::directory::{self, ListedSnapshot};
+use backup::disk::SnapshotDisk;
 use backup::keeper::snapshot_directory;
 use client::{Client, raw};
 use config::joining::AdminOptions;
@@ -159,12 +161,21 @@ impl ServerSnapshots {
         Ok(())
     }
 
+    /// Whether the command names a directory with backups that is not the one of the server.
+    fn names_other_backups(&self, of_server: &Path) -> bool {
+        self.0.snapshot_dir.as_deref().is_some_and(|named| named != of_server && backup::disk::has_backups(named))
+    }
+
     /// The local snapshots are there in any case. The inner error is the bucket's.
     pub async fn all(
         &self,
         bucket: Option<&Bucket>,
     ) -> anyhow::Result<(Vec<ListedSnapshot>, Result<(), offsite::Error>)> {
+        if bucket.is_none() {
+            SnapshotDisk::new(&self.directory(), &self.0.data_dir).check()?;
+        }
         let mut all = match self.request_list().await? {
+            Some(answer) if self.names_other_backups(&answer.directory) => directory::list(&self.directory())?,
             Some(answer) => answer.snapshots,
             // A new machine has only the bucket.
             None if bucket.is_some() && !self.directory().exists() => Vec::new(),
@@ -173,7 +184,14 @@ impl ServerSnapshots {
         let in_bucket = async || {
             let Some(bucket) = &bucket else { return Ok(Vec::new()) };
             let located = |one: ListedSnapshot| ListedSnapshot { name: bucket.location(&one.name), ..one };
-            bucket.snapshots().await.map(|all| all.into_iter().map(located).collect())
+            let listed = bucket.snapshots().await?;
+            // An empty list is right for a new bucket, so only proof of a deletion fails it.
+            if listed.is_empty()
+                && let Err(emptied @ offsite::Error::Emptied(_)) = bucket.check_not_emptied().await
+            {
+                return Err(emptied);
+            }
+            Ok(listed.into_iter().map(located).collect())
         };
         let outcome = in_bucket().await.map(|more| all.extend(more));
         Ok((all, outcome))
@@ -188,7 +206,7 @@ impl ServerSnapshots {
         Ok(outcome?)
     }
 
-    async fn delete(&self, names: &[String], bucket: Option<Bucket>) -> anyhow::Result<()> {
+    pub async fn delete(&self, names: &[String], bucket: Option<Bucket>) -> anyhow::Result<()> {
         for name in names {
             if let Some((bucket, inside)) = name_in(bucket.as_ref(), name)? {
                 bucket.delete_snapshot(inside).await?;

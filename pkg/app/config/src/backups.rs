@@ -19,7 +19,7 @@ pub struct BackupArguments {
 #[derive(Clone, Debug, Subcommand)]
 #[allow(clippy::large_enum_variant)] // parsed once
 pub enum BackupCommand {
-    /// Send backups of everything to an S3 bucket, take the first one, and write the recovery file; safe to repeat
+    /// Send backups of everything to an S3 bucket or a disk, take the first one, and write the recovery file; safe to repeat
     Setup(SetupOptions),
     /// Back up the cluster's objects and the data of its PVCs now
     Now(BackupNowOptions),
@@ -28,15 +28,17 @@ pub enum BackupCommand {
     Ls(BackupListOptions),
     /// Try a recovery in a scratch directory, and name what the backups do not cover; changes nothing
     #[command(mut_arg("file", |file| {
-        file.required_unless_present(Reset).help("The recovery file. A name from `coracle backup ls` may follow [default: the newest backup]")
+        file.required_unless_present(Reset).help("The recovery file, or the directory of the backups. A name from `coracle backup ls` may follow [default: the newest backup]")
     }))]
     Test(DrillOptions),
+    /// Delete backups and set-aside data that `coracle backup ls` lists, and free their room; asks first
+    Delete(BackupDeleteOptions),
 }
 
 #[derive(Clone, Default, Args)]
 pub struct SetupOptions {
-    /// An existing bucket, with a folder for this cluster: https://HOST/BUCKET/FOLDER, or at Amazon s3://BUCKET/FOLDER
-    /// [default: the cluster's present bucket]
+    /// An existing bucket, with a folder for this cluster: https://HOST/BUCKET/FOLDER, or at Amazon s3://BUCKET/FOLDER.
+    /// Or a directory on a disk that this server mounts, such as /mnt/usb/coracle [default: the cluster's present bucket]
     #[arg(value_name = "URL")]
     pub url: Option<String>,
     /// The recovery file. If it exists, its key stays in use
@@ -96,6 +98,21 @@ pub struct BackupListOptions {
     /// The recovery file, which names the bucket on a machine that is no server
     #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub bucket: BucketOptions,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct BackupDeleteOptions {
+    /// From `coracle backup ls`: the name of a backup of all objects, or the VERSION of a PVC
+    #[arg(value_name = "NAME", required = true)]
+    pub names: Vec<String>,
+    /// Look for versions only in this namespace
+    #[arg(long, short = 'n', value_name = "NAME")]
+    pub namespace: Option<String>,
+    /// Do not ask
+    #[arg(long, short = 'y')]
+    pub yes: bool,
     #[command(flatten)]
     pub bucket: BucketOptions,
 }

@@ -30,7 +30,9 @@ pub fn choose(
     let mut chosen = match &options.url {
         Some(url) => of_url(url, known, variable)?,
         None if bucket_url(known).is_some() => known.clone(),
-        None => bail!("give the bucket's URL, as in `coracle backup setup https://s3.example.com/BUCKET/FOLDER`"),
+        None => bail!(
+            "give the bucket's URL, as in `coracle backup setup https://s3.example.com/BUCKET/FOLDER`, or a directory"
+        ),
     };
     chosen.insert("etcd-s3".to_owned(), true.to_string());
     chosen.extend(options.region.clone().map(|region| (REGION.to_owned(), region)));

@@ -112,6 +112,7 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
         for index in at + 1..arguments.len() {
             let before = arguments[index - 1].to_string_lossy();
             if !before.starts_with('-') || !takes_next(command, &before) {
+                recovery_flags::mark_if_directory(command, &mut arguments[index], &mut settings);
                 recovery_flags::mark_if_file(&mut arguments[index]);
             }
         }

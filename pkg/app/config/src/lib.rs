@@ -49,6 +49,7 @@ pub mod reconnect;
 pub mod recover;
 pub mod recovery_file;
 mod recovery_flags;
+mod recovery_text;
 mod resources;
 pub mod runtime_config;
 pub mod scheduler;

@@ -16,24 +16,29 @@ Examples:
     coracle recover --recovery-key recovery.key
   Undo `helm uninstall wiki`. The other applications keep all their data:
     coracle recover -n shop release/wiki --recovery-key recovery.key
-  Undo an upgrade with a bad migration. The data goes back to its last backup, so take one before you upgrade:
+  Undo an upgrade with a bad migration. Objects and data go back to the last backup before it, so take one first:
     coracle backup now -n shop
     coracle recover -n shop release/wiki --recovery-key recovery.key
-  The same without Helm:
-    coracle recover -n shop deployment/wiki --recovery-key recovery.key
+  The same without Helm, for an application and its database:
+    coracle recover -n shop deployment/wiki statefulset/postgres --recovery-key recovery.key
+  List the backups of an application, and take another one:
+    coracle recover -n shop release/wiki --dry-run
+    coracle recover -n shop release/wiki --version ID
   List the versions of a PVC's data, and take one:
     coracle recover -n shop pvc/data
     coracle recover -n shop pvc/data --version ID
   A node is lost and switched off. Start its pods from their standby copies or backups:
     coracle recover --machine-is-off
   All machines are lost. On a blank one:
-    coracle recover recovery.key";
+    coracle recover recovery.key
+  The same with backups on a disk:
+    coracle recover /mnt/usb/coracle";
 
 /// The flags that other commands share mean more here.
 pub(crate) fn adapt_flag(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "file" => flag.required_unless_present(Reset).conflicts_with(Reset).value_name("WHAT").help(
-            "An application, such as release/wiki, deployment/wiki or pvc/data; the recovery file; a snapshot; or a store that was set aside",
+            "An application, such as release/wiki, deployment/wiki or pvc/data; the recovery file; the directory of the backups; a snapshot; or a store that was set aside",
         ),
         "to" => flag.help("Go back to a point in time, such as 2030-01-31T14:05:09Z, or latest"),
         "line" => flag.conflicts_with(Reset),
@@ -46,8 +51,8 @@ pub struct RecoverOptions {
     /// Namespace of the application. Without one, bring back this namespace while the cluster keeps running
     #[arg(long, short = 'n', value_name = "NAME", value_parser = parse_namespace)]
     pub namespace: Option<String>,
-    /// Take this version of a PVC, undo this change of an application, or take this one of two clusters in the bucket.
-    /// `current` gives up an unfinished recovery
+    /// Take this row of a list: a backup or a change of an application, a version of a PVC, or one of two clusters in the
+    /// bucket. `current` gives up an unfinished recovery
     #[arg(long, value_name = "ID", conflicts_with = "line")]
     pub version: Option<String>,
     /// Make a copy of the application in this namespace, and leave the original alone
@@ -72,6 +77,9 @@ pub struct RecoverOptions {
     pub places: SnapshotDirectoryOptions,
     #[command(flatten)]
     pub source: SourceOptions,
+    /// Further applications of the namespace that go back together with the first, such as its database
+    #[arg(value_name = "KIND/NAME")]
+    pub others: Vec<String>,
 }
 
 fn parse_namespace(text: &str) -> Result<String, &'static str> {

@@ -9,20 +9,15 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, ensure};
-use apimachinery::text::read_settings;
 use component_base::durable;
 use offsite::RecoveryKey;
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use crate::recovery_text::{self, HEADER, MARK, MendedText};
+
 pub const AUTHORITY: &str = "etcd-s3-endpoint-ca";
 pub const SECRETS_KEYS: &str = "secrets-encryption-key-file";
-const MARK: &str = "#:";
 const IN_MEMORY: &str = "/proc/self/fd/";
-const HEADER: &str = "\
-# The recovery file of a Coracle cluster. Keep it secret, and away from the cluster's machines.
-# To test the backups:         coracle backup test THIS_FILE
-# To recover a blank machine:  coracle recover THIS_FILE
-";
 
 /// Texts by the keys of config.yaml. [`AUTHORITY`] and [`SECRETS_KEYS`] have the contents of their files.
 pub type RecoverySettings = BTreeMap<String, String>;
@@ -35,6 +30,8 @@ pub struct RecoveryFile {
     pub key: RecoveryKey,
     /// Empty in a file from `coracle snapshot keygen`.
     pub settings: RecoverySettings,
+    /// It has text that is no comment. Without settings, it may be a file of another program.
+    pub has_plain_text: bool,
     /// The keys, and the user's comments.
     other_lines: Vec<String>,
 }
@@ -45,7 +42,7 @@ impl RecoveryFile {
             return Self::parse(text);
         }
 
-        let text = read_settings(File::open(path)?)?;
+        let text = recovery_text::read(File::open(path)?)?;
         if !path.is_file() {
             PIPED.get_or_init(|| (path.to_owned(), text.clone()));
         }
@@ -53,8 +50,10 @@ impl RecoveryFile {
     }
 
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        let mut file = Self { key: RecoveryKey::parse(text)?, settings: BTreeMap::new(), other_lines: Vec::new() };
-        for line in text.lines().map(str::trim) {
+        let MendedText { lines, had_plain_text } = recovery_text::mend(text)?;
+        let key = RecoveryKey::parse(&lines.join("\n"))?;
+        let mut file = Self { key, settings: BTreeMap::new(), has_plain_text: had_plain_text, other_lines: Vec::new() };
+        for line in &lines {
             match setting_in(line) {
                 // A file has one such line for each of its own.
                 Some((key, value)) if is_file(key) => {
@@ -63,7 +62,7 @@ impl RecoveryFile {
                 Some((key, value)) => {
                     ensure!(file.settings.insert(key.to_owned(), value.to_owned()).is_none(), "it has {key} twice");
                 }
-                None if HEADER.lines().any(|own| own == line) => {}
+                None if recovery_text::is_of_header(line) => {}
                 None => file.other_lines.push(line.to_owned()),
             }
         }

@@ -5,12 +5,12 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::Context as _;
-use apimachinery::text::read_settings;
 use clap::Command;
 
 use crate::config_sources::Settings;
 use crate::config_values::ConfigValue;
 use crate::recovery_file::{self, RecoveryFile, RecoverySettings, SECRETS_KEYS, bucket_url};
+use crate::recovery_text;
 
 const FLAG: &str = "--recovery-key";
 
@@ -18,10 +18,19 @@ pub(crate) fn takes_file(command: &Command) -> bool {
     ["recovery_key", "etcd_s3"].iter().all(|id| command.get_arguments().any(|flag| flag.get_id() == id))
 }
 
-/// Lets `coracle recover FILE` mean `coracle recover --recovery-key FILE`, if the file has a secret key.
+/// Lets `coracle recover DIR` mean `coracle recover --snapshot-dir DIR`, if the directory has backups. These then count
+/// instead of the machine's bucket.
+pub(crate) fn mark_if_directory(command: &Command, word: &mut OsString, settings: &mut Settings) {
+    if ["recover", "test", "drill", "ls"].contains(&command.get_name()) && backup::disk::has_backups(Path::new(word)) {
+        *word = ["--snapshot-dir=".into(), word.clone()].into_iter().collect();
+        settings.retain(|key, _| !key.starts_with("etcd-s3"));
+    }
+}
+
+/// Lets `coracle recover FILE` mean `coracle recover --recovery-key FILE`, if that is a recovery file, even a damaged one.
 pub(crate) fn mark_if_file(word: &mut OsString) {
     let file = Path::new(word).is_file().then(|| File::open(&word).ok()).flatten();
-    if file.and_then(|file| read_settings(file).ok()).is_some_and(|text| text.contains("AGE-SECRET-KEY-")) {
+    if file.and_then(|file| recovery_text::read(file).ok()).is_some_and(|text| recovery_text::is_recovery_file(&text)) {
         *word = [format!("{FLAG}=").into(), word.clone()].into_iter().collect();
     }
 }
@@ -124,6 +133,18 @@ mod tests {
         for (line, bucket) in [("recover FILE", "bucket=own"), ("backup test FILE", "bucket=filed")] {
             let flags = expanded(line, "etcd-s3: true\netcd-s3-bucket: own");
             assert!(flags.contains(bucket) && flags.contains("updates the file"), "{flags}");
+        }
+    }
+
+    #[test]
+    fn a_directory_of_backups_counts_instead_of_the_machines_bucket() {
+        let disk = tempfile::tempdir().unwrap();
+        backup::disk::SnapshotDisk::new(disk.path(), disk.path()).mark().unwrap();
+        for command in ["recover", "backup test", "backup ls"] {
+            let flags =
+                expanded(&format!("{command} {}", disk.path().display()), "etcd-s3: true\nsnapshot-dir: /other");
+            assert!(flags.contains(&format!("--snapshot-dir={}", disk.path().display())), "{flags}");
+            assert!(!flags.contains("etcd-s3") && !flags.contains("/other"), "{flags}");
         }
     }
 

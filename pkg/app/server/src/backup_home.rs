@@ -8,6 +8,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
+use backup::SnapshotKeeper;
+use backup::disk::SnapshotDisk;
 use backup::timeline::StoreTimeline;
 use client::{Api, Client};
 use component_base::durable;
@@ -15,7 +17,6 @@ use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-use storage::Storage;
 use volume_api::job::JobError;
 use volume_api::keys;
 use volume_api::timelines::TimelineLabel;
@@ -37,7 +38,7 @@ pub async fn leave_controllers_to(context: &ServerContext, home: &str) {
 
 pub struct BackupHome {
     pub server: String,
-    pub storage: Storage,
+    pub keeper: SnapshotKeeper,
     pub admin: Client,
     pub makes_backups: bool,
 }
@@ -45,7 +46,7 @@ pub struct BackupHome {
 #[async_trait]
 impl RelayHost for BackupHome {
     fn timeline(&self) -> TimelineLabel {
-        let StoreTimeline { cluster, earlier, start } = StoreTimeline::of(&self.storage);
+        let StoreTimeline { cluster, earlier, start } = StoreTimeline::of(self.keeper.storage());
         let began = start.and_then(|start| Timestamp::from_second(start.time.cast_signed()).ok());
         TimelineLabel { began, ..TimelineLabel::new(Some(cluster), &earlier) }
     }
@@ -59,6 +60,7 @@ impl BackupHome {
     async fn check(&self, place: &BackupPlace, writes: bool) -> anyhow::Result<()> {
         ensure!(self.makes_backups || !writes, "this server only reads the backups of volumes");
         let BackupPlace::Directory(directory) = place else { return Ok(()) };
+        self.keeper.on_disk(if writes { SnapshotDisk::prepare } else { SnapshotDisk::check }).await?;
         let secrets: Api<Secret> = Api::namespaced(self.admin.clone(), keys::NAMESPACE);
         let secret = secrets.get_opt(keys::SECRET).await?.unwrap_or_default();
 
@@ -68,7 +70,7 @@ impl BackupHome {
             }
             let server = &self.server;
             ensure!(
-                home == server || self.storage.members().await.iter().all(|member| member.name != home),
+                home == server || self.keeper.storage().members().await.iter().all(|member| member.name != home),
                 "the backups of volumes are in a directory on {home}, which the leading server {server} lacks; give the \
                  servers a bucket, or move that directory to one snapshot-dir that all of them mount"
             );

@@ -24,14 +24,14 @@ pub fn start(
     context: &ServerContext,
     server: &apiserver::Server,
     node: &LocalNode,
-    storage: &storage::Storage,
+    keeper: &backup::SnapshotKeeper,
     links: &LossyLinks,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     let options = &context.current_options();
     let identity = identity::saved_lease_identity(&options.common.data_dir.join("server/identity"))?;
     let admin = clients::admin(server);
-    let has_others = !storage.is_alone();
+    let has_others = !keeper.storage().is_alone();
     if !options.disable_scheduler {
         let user = UserInfo::new("system:kube-scheduler", []);
         let config = scheduler::Config {
@@ -70,7 +70,7 @@ pub fn start(
             signers: None,
             token_signer: Some(token_signer(token_issuer(options, context.pki.service_keys()))),
             local_storage: local_storage(options)?,
-            volume_copies: Some(volume_copies::settings(context, server, storage, &admin)?),
+            volume_copies: Some(volume_copies::settings(context, server, keeper, &admin)?),
             load_balancer: load_balancer(options),
         };
         let pki = context.pki.clone();

@@ -10,6 +10,7 @@ use apimachinery::{ApiError, ApiResult};
 use apiserver::snapshots::{Saving as Progress, SnapshotService};
 use async_trait::async_trait;
 use backup::directory;
+use backup::disk::SnapshotDisk;
 use backup::{SaveHandle, SnapshotKeeper, keeper};
 use component_base::task::{Returning, spawn_returning};
 use config::ServerOptions;
@@ -20,8 +21,8 @@ use serde_json::json;
 use storage::Storage;
 use volume_relay::BackupPlace;
 
-use crate::backup_audit;
 use crate::context::ServerContext;
+use crate::{backup_address, backup_audit};
 
 const NO_QUORUM: &str = "this server reaches no quorum, so the snapshot may lack the newest changes";
 /// How often a client that waits for a snapshot gets its progress.
@@ -34,6 +35,7 @@ fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
         pki: context.pki.clone(),
         token: options.common.data_dir.join("server/token"),
         directory: keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
+        disk: backup_address::chosen_disk(options),
         node: context.node_name.clone(),
         settings: options.shared_settings(),
         uploads: false,
@@ -79,6 +81,7 @@ impl SnapshotApi {
 fn api_error(error: backup::Error) -> ApiError {
     match error {
         backup::Error::NotFound { .. } => ApiError::new(404, "NotFound", error.to_string()),
+        backup::Error::NotMounted(_) => ApiError::new(409, "Conflict", error.to_string()),
         backup::Error::Name(_) => ApiError::bad_request(error.to_string()),
         _ => ApiError::internal(error),
     }
@@ -104,7 +107,10 @@ impl SnapshotService for SnapshotApi {
             None => None,
         };
         let Some(admin) = auditor else { return check };
-        if check.as_ref().is_some_and(|check| !check.problems.is_empty()) {
+        // A disk that is not mounted is a problem of its own, and no damage.
+        if check.as_ref().is_some_and(|check| !check.problems.is_empty())
+            || keeper.on_disk(SnapshotDisk::check).await.is_err()
+        {
             return check;
         }
 

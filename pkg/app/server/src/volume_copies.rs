@@ -3,16 +3,20 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
+use backup::SnapshotKeeper;
 use backup::keeper::snapshot_directory;
 use client::Client;
 use config::ServerOptions;
 use controller::{BackupSchedule, VolumeCopySettings};
-use storage::Storage;
+use futures::FutureExt as _;
+use volume_api::job::JobTransport;
 use volume_api::retention::Retention;
 use volume_relay::{BackupPlace, RelayHost as _, VolumeRelay};
 
+use crate::backup_address::BucketLocator;
 use crate::backup_home::BackupHome;
 use crate::context::ServerContext;
+use crate::first_backups::SnapshotAfterFirstBackup;
 
 pub fn check(options: &ServerOptions) -> anyhow::Result<()> {
     ensure!(
@@ -41,7 +45,7 @@ fn destination(options: &ServerOptions, place: &BackupPlace) -> String {
 pub fn settings(
     context: &ServerContext,
     server: &apiserver::Server,
-    storage: &Storage,
+    keeper: &SnapshotKeeper,
     admin: &Client,
 ) -> anyhow::Result<VolumeCopySettings> {
     let options = &context.current_options();
@@ -53,17 +57,26 @@ pub fn settings(
 
     let makes_backups = options.volumes.volume_backups;
     let home =
-        BackupHome { server: context.node_name.clone(), storage: storage.clone(), admin: admin.clone(), makes_backups };
+        BackupHome { server: context.node_name.clone(), keeper: keeper.clone(), admin: admin.clone(), makes_backups };
     let cluster = home.timeline().id;
     let directory = snapshot_directory(&options.common.data_dir, snapshots.snapshot_dir.as_deref());
     let place = BackupPlace::new(bucket.map(Into::into), directory);
-    let schedule = BackupSchedule { next_time, retention, destination: destination(options, &place) };
+    let holds_bucket = BucketLocator::new(context, admin)
+        .map(Arc::new)
+        .map(|locator| Arc::new(move |volume| locator.clone().is_in(volume).boxed()) as _);
+    let schedule = BackupSchedule { next_time, retention, destination: destination(options, &place), holds_bucket };
 
     let dial = crate::kubelet_routes::dial_by_name(server.config());
     let relay = Arc::new(VolumeRelay::new(dial, place, options.volumes.limits(), Arc::new(home)));
+    let mut transport: Arc<dyn JobTransport> = relay.clone();
+    if !options.offsite.log_archive {
+        // The relay's client of the bucket belongs to its own thread.
+        transport = Arc::new(SnapshotAfterFirstBackup::new(transport, keeper.clone(), options.offsite.open()?));
+    }
     Ok(VolumeCopySettings {
         cluster,
-        transport: relay.clone(),
+        transport,
+        upkeep: relay.clone(),
         reader: relay,
         placement: Arc::new(availability::SchedulerPlacement::new(admin.clone())),
         backups: makes_backups.then_some(schedule),

@@ -104,7 +104,7 @@ impl VolumeCopier<'_> {
         let pods = self.new.list(&format!("/api/v1/namespaces/{}/pods", copy.claim.namespace)).await?;
         let uses_it = |pod: &&Value| {
             let is_active = !export::is_finished(pod) && pod.array_at("spec/schedulingGates").is_empty();
-            is_active && volumes::claims_of(&pod["spec"]).any(|name| name == copy.claim.name)
+            is_active && workload_needs::claims_of(&pod["spec"]).any(|name| name == copy.claim.name)
         };
         let Some(pod) = pods.iter().find(uses_it) else { return Ok(()) };
         Err(ImportError::Blocked(format!(

@@ -37,4 +37,4 @@ pub use objects::ObjectWriter;
 pub use plan::{ImportOptions, ImportPlan};
 pub use prepare::ImportedObject;
 pub use problems::ImportProblem;
-pub use volumes::{VolumeCopy, claims_of, has_labels, pod_labels, pod_spec};
+pub use volumes::{VolumeCopy, has_labels, pod_labels};

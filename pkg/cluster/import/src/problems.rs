@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::{items, text};
 use serde_json::Value;
+use workload_needs::{NodeConstraint, PodVolume, pod_spec, pod_template};
 
 use crate::cluster::describe;
 use crate::inventory::{Inventory, group_of};
-use crate::selection::{SYSTEM, annotation, label};
-use crate::volumes::{self, pod_spec};
+use crate::selection::{SYSTEM, annotation};
+use crate::volumes;
 
 pub const REAL_TRAEFIK: &str = "install the real Traefik, as docs/from-k3s.md shows";
 const TRAEFIK_GROUPS: [&str; 2] = ["traefik.io", "traefik.containo.us"];
@@ -137,21 +138,18 @@ fn of_workload(workload: &Value, new_nodes: &[Value]) -> Vec<ImportProblem> {
     let spec = pod_spec(workload);
     let mut problems = Vec::new();
     let mut add = |problem: String, remedy: &str| problems.push(ImportProblem::of(workload, problem, remedy));
-    if !new_nodes.iter().any(|node| fits(spec, node, workload.kind() == "Pod")) {
+    if !has_node(workload, new_nodes) {
         add(
             "no new node has the name or the labels that it asks for".to_owned(),
             "label a node, or change the workload",
         );
     }
     let is_daemon = workload.kind() == "DaemonSet";
-    let paths = items(&spec["volumes"]).iter().filter_map(|volume| volume["hostPath"]["path"].as_str());
-    let is_of_system = |path: &str| {
-        ["/dev", "/proc", "/run", "/sys", "/var/log", "/var/run"].iter().any(|start| path.starts_with(start))
-    };
-    for path in paths {
+    for volume in PodVolume::all(pod_template(workload)) {
+        let Some(path) = volume.host_path() else { continue };
         if path.contains("/k3s") {
             add(format!("its hostPath {path} belongs to k3s"), "use Coracle's path from docs/reference/add-ons.md");
-        } else if !is_daemon && !is_of_system(path) {
+        } else if !is_daemon && !volume.is_of_every_machine() {
             add(format!("its hostPath {path} is not copied"), "copy it yourself if the machine is another one");
         }
     }
@@ -183,19 +181,16 @@ fn of_workload(workload: &Value, new_nodes: &[Value]) -> Vec<ImportProblem> {
     problems
 }
 
-/// Judges the conditions that name something. A bare pod's node was the scheduler's choice.
-fn fits(spec: &Value, node: &Value, is_pod: bool) -> bool {
-    let mut selector =
-        spec["nodeSelector"].as_object().into_iter().flatten().filter(|(key, _)| *key != crate::switch::STOPPED);
-    let terms = spec.array_at("affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms");
-    let is_met = |one: &Value| match text(&one["operator"]) {
-        "In" => items(&one["values"]).iter().any(|value| value == label(node, text(&one["key"]))),
-        "Exists" => !node["metadata"]["labels"][text(&one["key"])].is_null(),
-        _ => true,
-    };
-    (is_pod || ["", node.name()].contains(&text(&spec["nodeName"])))
-        && selector.all(|(key, value)| node["metadata"]["labels"][key] == *value)
-        && (terms.is_empty() || terms.iter().any(|term| items(&term["matchExpressions"]).iter().all(is_met)))
+fn has_node(workload: &Value, nodes: &[Value]) -> bool {
+    let mut constraint = NodeConstraint::of_pod(pod_spec(workload));
+    // The node of a bare pod was the scheduler's choice.
+    if workload.kind() == "Pod" {
+        constraint.name.clear();
+    }
+    nodes.iter().any(|node| {
+        let labels = apimachinery::json::from_value(&node["metadata"]["labels"]).unwrap_or_default();
+        constraint.allows(node.name(), &labels)
+    })
 }
 
 /// For a volume that has data and is not copied.

@@ -59,12 +59,6 @@ pub fn claim_of(volume: &Value) -> Option<ObjectKey> {
     (volume["status"]["phase"] == "Bound").then(|| ObjectKey::new(text(&claim["namespace"]), text(&claim["name"])))
 }
 
-/// That of a pod, or of the pods of a workload.
-pub fn pod_spec(object: &Value) -> &Value {
-    let workload = object.pointer("/spec/jobTemplate").unwrap_or(object);
-    workload.pointer("/spec/template/spec").unwrap_or(&object["spec"])
-}
-
 pub fn pod_labels(workload: &Value) -> &Value {
     let template = workload.pointer("/spec/jobTemplate").unwrap_or(workload);
     &template["spec"]["template"]["metadata"]["labels"]
@@ -75,10 +69,6 @@ pub fn has_labels(labels: &Value, wanted: &Value) -> bool {
     wanted
         .as_object()
         .is_some_and(|wanted| !wanted.is_empty() && wanted.iter().all(|(key, value)| labels[key] == *value))
-}
-
-pub fn claims_of(pod_spec: &Value) -> impl Iterator<Item = &str> {
-    items(&pod_spec["volumes"]).iter().filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
 }
 
 pub fn is_ready(node: &Value) -> bool {

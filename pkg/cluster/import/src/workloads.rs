@@ -10,12 +10,13 @@ use client::ObjectKey;
 use export::controller_of;
 use futures::future::LocalBoxFuture;
 use serde_json::Value;
+use workload_needs::{claims_of, pod_spec};
 
 use crate::cluster::{Awaited, ClusterApi, describe, wait_for};
 use crate::error::{ImportError, ImportProgress, Reporter};
 use crate::inventory::{Inventory, ResourceType};
 use crate::selection::{ObjectSelection, SYSTEM_PATH, annotation};
-use crate::volumes::{self, claims_of, has_labels, is_ready, pod_labels, pod_spec};
+use crate::volumes::{self, has_labels, is_ready, pod_labels};
 use crate::{managers, switch};
 
 /// Databases may take minutes to stop, and the webhooks that judge other workloads to start.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use backup_coverage::unfinished::way_out;
 use client::ObjectKey;
+use jiff::Timestamp;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
@@ -40,11 +41,16 @@ pub enum RecoveryError {
     )]
     YoungNamespace(String),
     #[error(
-        "no backup has {name} in the namespace {namespace}; check its name and -n. `coracle recover --dry-run` lists the recent deletions of all namespaces"
+        "no backup has {name} in the namespace {namespace}{}; check its name and -n. `coracle recover --dry-run` lists the recent deletions of all namespaces",
+        .since.map(|time| format!(" (the oldest objects are of {time:.0})")).unwrap_or_default()
     )]
-    UnknownApplication { namespace: String, name: String },
-    #[error("{name} has no change with the ID {id:?}; `coracle recover --dry-run` lists the recent ones")]
-    UnknownChange { name: String, id: String },
+    UnknownApplication { namespace: String, name: String, since: Option<Timestamp> },
+    #[error("{name} has no backup or change with the ID {id:?}; `{command} --dry-run` lists them")]
+    UnknownVersion { name: String, id: String, command: String },
+    #[error(
+        "the namespace {namespace} has no backup {id:?} with objects; `coracle backup ls -n {namespace}` lists its backups. For the version of a PVC, add pvc/NAME"
+    )]
+    NoObjectsInBackup { namespace: String, id: String },
     #[error("{state} has no {wanted}")]
     NotInState { state: String, wanted: String },
     #[error("the state with which this recovery began is out of reach; --to TIME begins again with another one")]
@@ -57,6 +63,8 @@ pub enum RecoveryError {
     ClaimInUse { claim: ObjectKey, user: String },
     #[error("the {0} exists; choose another namespace")]
     Occupied(String),
+    #[error("a copy of {name} could harm the original, because {why}; name its PVCs instead, to copy only their data")]
+    UnsafeCopy { name: String, why: String },
     #[error("an operator makes {name} from {owner}; `{command}` takes both back")]
     Operated { name: String, owner: String, command: String },
     #[error("a record of Helm for {0} cannot be read")]
@@ -64,6 +72,8 @@ pub enum RecoveryError {
 
     #[error("some PVCs cannot get their data")]
     Refused,
+    #[error("the cluster would refuse these objects:\n{}", .0.join("\n"))]
+    ObjectsRefused(Vec<String>),
     #[error("the plan has changed: {}", .0.join("; "))]
     PlanChanged(Vec<String>),
     #[error("{}", .0.join("; "))]
@@ -102,8 +112,8 @@ pub enum RecoveryError {
 impl RecoveryError {
     /// Whether more of the cluster's history could help.
     pub fn lacks_history(&self) -> bool {
-        use RecoveryError::{StateGone, UnknownApplication, UnknownChange, UnknownNamespace};
-        matches!(self, UnknownNamespace { .. } | UnknownApplication { .. } | UnknownChange { .. } | StateGone)
+        use RecoveryError::{StateGone, UnknownApplication, UnknownNamespace, UnknownVersion};
+        matches!(self, UnknownNamespace { .. } | UnknownApplication { .. } | UnknownVersion { .. } | StateGone)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use client::{Api, Cached as _};
 use futures::future::LocalBoxFuture;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use volume_api::volume_operation::VolumeOperation;
 
@@ -10,7 +10,7 @@ use crate::context::{RecoveryContext, RunningCluster};
 use crate::effects::hold;
 use crate::effects::objects::{PlanWriter, mark_namespace};
 use crate::error::RecoveryError;
-use crate::facts::objects;
+use crate::facts::{objects, volumes};
 use crate::mark::{self, UnfinishedRecovery};
 use crate::plan::data::recovery_of;
 use crate::plan::writes::WritePlan;
@@ -33,11 +33,7 @@ impl GiveUp {
         Box::pin(async move {
             let live = objects::live(context, &running.api).await?;
             let recoveries = mark::all_in(&live, namespace);
-            let api = Api::<VolumeOperation>::namespaced(running.client.clone(), namespace);
-            let mut operations = match api.list(&ListParams::default()).await {
-                Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
-                listed => listed?.items,
-            };
+            let mut operations = volumes::operations(&running.client).await?;
             operations.retain(|operation| recoveries.iter().any(|it| recovery_of(operation) == Some(&it.id)));
 
             let objects = WritePlan::for_giving_up(&live, namespace);

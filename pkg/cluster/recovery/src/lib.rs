@@ -21,4 +21,4 @@ pub use context::{RecoveryContext, RecoveryObserver, RunningCluster};
 pub use error::RecoveryError;
 pub use give_up::GiveUp;
 pub use mark::UnfinishedRecovery;
-pub use undo::{Undo, UndoOrigin, UndoRequest};
+pub use undo::{NamespaceSource, Undo, UndoRequest};

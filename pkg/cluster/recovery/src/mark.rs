@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::plan::data::DataWish;
+use crate::plan::data::DataTarget;
 use crate::plan::objects::{NAMESPACE, ObjectName, ObjectSet, annotation};
 
 /// The ID and the goal of the recovery of a whole namespace.
@@ -36,14 +36,14 @@ pub fn all_in(live: &ObjectSet, namespace: &str) -> Vec<UnfinishedRecovery> {
     object.annotations().into_iter().flatten().filter_map(read).collect()
 }
 
-/// Keeps the choices of the first run, whose own writes would otherwise be the application's last change.
+/// The annotation of an application's recovery. It keeps the choice of the first run, so that a second one finishes the same goal.
 #[derive(Serialize, Deserialize)]
 pub struct ApplicationMark {
     pub id: String,
     pub command: String,
     /// The revision and the time of the state with the objects. `None` for the present ones.
     pub state: Option<(u64, Timestamp)>,
-    pub data: DataWish,
+    pub data: DataTarget,
 }
 
 impl ApplicationMark {

@@ -2,9 +2,29 @@
 //! as the newest ones until that date.
 
 use apimachinery::stored_time;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::archive::SnapshotHeader;
+
+/// A backup may take as long as the schedule's interval, within these limits.
+const GRACE_MIN: SignedDuration = SignedDuration::from_mins(2);
+const GRACE_MAX: SignedDuration = SignedDuration::from_hours(6);
+/// No two time zones differ by more.
+const ZONE_DIFFERENCE_MAX: SignedDuration = SignedDuration::from_hours(26);
+
+/// The time at which a later backup must exist, for a reader that does not know the servers' time zone. It takes the
+/// longest pause of the schedule that could follow `last` in any zone. `None` if the schedule ends.
+pub fn overdue_in_any_zone(last: Timestamp, next_time: impl Fn(Timestamp) -> Option<Timestamp>) -> Option<Timestamp> {
+    let end = last.checked_add(ZONE_DIFFERENCE_MAX).ok()?;
+    let mut time = last.checked_sub(ZONE_DIFFERENCE_MAX).ok()?;
+    let mut pause = SignedDuration::ZERO;
+    while time <= end {
+        let next = next_time(time).filter(|next| *next > time)?;
+        pause = pause.max(next.duration_since(time));
+        time = next;
+    }
+    last.checked_add(pause + pause.clamp(GRACE_MIN, GRACE_MAX)).ok()
+}
 
 /// [`stored_time::is_in_future`] for Unix times in seconds.
 pub fn is_in_future(time: i64, now: i64) -> bool {
@@ -31,6 +51,22 @@ fn continues(later: &SnapshotHeader, earlier: &SnapshotHeader) -> bool {
 mod tests {
     use super::*;
     use crate::directory::{ListedSnapshot, sort_snapshots};
+
+    #[test]
+    fn a_backup_is_overdue_after_the_longest_pause_nearby() {
+        // The first day is a Wednesday, and the second a Friday.
+        for (cron, last, minutes) in [
+            ("0 */12 * * *", "2030-01-30T12:00:00Z", 18 * 60),
+            ("* * * * *", "2030-01-30T12:00:00Z", 3),
+            ("0 9 * * 1-5", "2030-01-30T09:00:00Z", 30 * 60),
+            ("0 9 * * 1-5", "2030-02-01T09:00:00Z", 78 * 60),
+        ] {
+            let schedule = apimachinery::cron::CronSchedule::parse_crontab(cron, jiff::tz::TimeZone::UTC).expect(cron);
+            let last: Timestamp = last.parse().expect(last);
+            let overdue = overdue_in_any_zone(last, |time| schedule.next(time));
+            assert_eq!(overdue, Some(last + SignedDuration::from_mins(minutes)), "{cron}");
+        }
+    }
 
     #[test]
     fn a_snapshot_from_the_future_keeps_its_place_in_the_history() {

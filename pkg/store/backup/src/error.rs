@@ -38,8 +38,19 @@ pub enum Error {
     #[error("other servers of the cluster are running: {0}; stop them first, or their new changes will be lost")]
     Running(String),
     /// The directory is no snapshot, and nothing that a server has set aside.
-    #[error("{} has no store of a cluster; give a snapshot, or a directory such as server-old-1", .0.display())]
+    #[error(
+        "{} has no store of a cluster and no snapshots; give a snapshot, a directory such as server-old-1, or that of the \
+         backups, whose disk must be mounted",
+        .0.display()
+    )]
     NoOldStore(PathBuf),
+    /// The configured directory of snapshots is not the one that this server has used.
+    #[error(
+        "the disk of {path} is not mounted: the directory lacks this server's mark. Mount the disk, or start a new one \
+         with `coracle backup setup {path}`",
+        path = .0.display()
+    )]
+    NotMounted(PathBuf),
     /// Only the store was set aside, and the server beside it belongs to another cluster by now.
     #[error("{} lacks the keys of its cluster; move it into the server-old-* directory of that cluster", .0.display())]
     NoKeys(PathBuf),

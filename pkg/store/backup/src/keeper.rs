@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::archive::{Files, SnapshotContents, SnapshotHeader};
 use crate::directory::{self, ListedSnapshot};
+use crate::disk::SnapshotDisk;
 use crate::error::Error;
 use crate::health::BackupHealth;
 use crate::saving::SaveHandle;
@@ -61,6 +62,8 @@ pub struct SnapshotSource {
     pub token: PathBuf,
     /// The directory for snapshots.
     pub directory: PathBuf,
+    /// Only if the user has chosen that directory.
+    pub disk: Option<SnapshotDisk>,
     /// The name of this machine's node.
     pub node: String,
     /// The settings that all servers of the cluster share, by flag.
@@ -114,6 +117,20 @@ impl SnapshotKeeper {
 
     pub fn set_uploads(&self, uploads: bool) {
         self.0.uploads.store(uploads, Ordering::Relaxed);
+    }
+
+    /// The disk that has the only copy of the backups. With a bucket, a missing disk must not stop the uploads.
+    pub fn disk(&self) -> Option<&SnapshotDisk> {
+        self.0.source.disk.as_ref().filter(|_| !self.0.uploads.load(Ordering::Relaxed))
+    }
+
+    /// Runs a method of [`Self::disk`] on a thread, because a network share may hang. `None` without such a disk.
+    pub async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&SnapshotDisk) -> Result<T, Error> + Send + 'static,
+    ) -> Result<Option<T>, Error> {
+        let Some(disk) = self.disk().cloned() else { return Ok(None) };
+        spawn_blocking(move || work(&disk).map(Some)).await?
     }
 
     pub fn health(&self) -> &BackupHealth {
@@ -187,6 +204,7 @@ impl SnapshotKeeper {
             tracing::warn!(%error, "no quorum of servers answers; saving this server's state, which may be old");
             saving.note_lack_of_quorum();
         }
+        self.on_disk(SnapshotDisk::prepare).await?;
         let name = name.to_owned();
         self.blocking(move |source| {
             let saved = directory::save(&source.directory, &name, &source.contents()?, &saving)?;

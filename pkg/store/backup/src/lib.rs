@@ -14,6 +14,7 @@
 pub mod age;
 pub mod archive;
 pub mod directory;
+pub mod disk;
 pub mod drill;
 mod error;
 pub mod health;

@@ -8,6 +8,7 @@ use futures::StreamExt as _;
 use jiff::Timestamp;
 
 use crate::directory::ListedSnapshot;
+use crate::disk::SnapshotDisk;
 use crate::keeper::SnapshotKeeper;
 
 const RETRY: Duration = Duration::from_secs(60);
@@ -43,7 +44,10 @@ pub async fn follow(
                 continue;
             }
         }
-        save_now(keeper, &schedule, &report).await;
+        // Nothing announces that a disk is mounted again, and the next time of the schedule may be far away.
+        while !save_now(keeper, &schedule, &report).await && keeper.on_disk(SnapshotDisk::check).await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
         match (schedule.next_time)(Timestamp::now()) {
             Some(next) => due = next,
             None => return std::future::pending().await,
@@ -61,14 +65,17 @@ pub async fn keep_saved<N>(
     let storage = keeper.storage();
     loop {
         let changes = storage.watch(key, storage.revision().get());
-        let is_saved = !lacks(keeper, key).await || save_now(keeper, &schedule, &report).await;
+        // A disk that is not mounted may well have such a snapshot.
+        let is_saved = keeper.on_disk(SnapshotDisk::check).await.is_ok()
+            && (!lacks(keeper, key).await || save_now(keeper, &schedule, &report).await);
         if !is_saved || !matches!(async { changes.ok()?.next().await }.await, Some(Ok(_))) {
             tokio::time::sleep(RETRY).await;
         }
     }
 }
 
-async fn lacks(keeper: &SnapshotKeeper, key: &str) -> bool {
+/// Whether the object with this key exists, and is younger than all of this server's snapshots.
+pub async fn lacks(keeper: &SnapshotKeeper, key: &str) -> bool {
     let Some(object) = keeper.storage().get(key) else { return false };
     let clusters = crate::timeline::StoreTimeline::of(keeper.storage()).ids();
     let has_it = |ListedSnapshot { header, problem, .. }: &ListedSnapshot| {

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::checksum::Checksum;
 use crate::objects::{BucketObject, DownloadCache};
 use crate::transport::S3Transport;
+use crate::versions::VersionLister;
 use crate::{Error, S3Settings};
 
 /// Larger objects are uploaded in parts of this size.
@@ -42,9 +43,11 @@ pub struct Bucket {
     pub(crate) is_read_only: bool,
     is_patient: bool,
     has_answered: Arc<AtomicBool>,
-    name: String,
-    directory: Path,
-    timeout: Duration,
+    pub(crate) name: String,
+    pub(crate) directory: Path,
+    pub(crate) timeout: Duration,
+    /// `None` in tests without a server.
+    pub(crate) versions: Option<Arc<VersionLister>>,
     pub(crate) memory: Arc<DownloadCache>,
 }
 
@@ -55,6 +58,7 @@ impl Bucket {
         settings.check()?;
         let transport = S3Transport::new(settings.authority.as_deref(), settings.verifies).map_err(|e| wrong(&e))?;
         let has_answered = transport.has_answered.clone();
+        let versions = Some(Arc::new(VersionLister::new(settings, transport.clone())?));
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&settings.bucket)
             .with_region(&settings.region)
@@ -78,6 +82,7 @@ impl Bucket {
             with_checksums: build(builder.clone().with_checksum_algorithm(aws::Checksum::SHA256))?,
             avoids_checksums: Arc::new(settings.avoids_checksums().into()),
             has_answered,
+            versions,
             ..Self::on(build(builder)?, &settings.bucket, directory, settings.timeout)
         })
     }
@@ -93,6 +98,7 @@ impl Bucket {
             name: name.to_owned(),
             directory,
             timeout,
+            versions: None,
             memory: Arc::default(),
         }
     }

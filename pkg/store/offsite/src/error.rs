@@ -6,6 +6,7 @@ use jiff::Timestamp;
 
 use crate::timeline_id::TimelineId;
 use crate::transport::TemporaryFault;
+use crate::versions::EmptiedFolder;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -33,6 +34,13 @@ pub enum Error {
     Damaged { location: String, why: String },
     #[error("{0} has no snapshot")]
     Empty(String),
+    #[error("{0}")]
+    Emptied(Box<EmptiedFolder>),
+    #[error(
+        "{location} has no snapshot, and does not list earlier versions ({why}). If the bucket has versioning or Object \
+         Lock, deleted backups may still exist behind delete markers: see docs/backup.md"
+    )]
+    PerhapsEmptied { location: String, why: String },
     #[error("{0} has no snapshot from before that time")]
     NoSnapshot(String),
     #[error("no snapshot of the cluster {timeline} can be used: {why}{}", name_others(others))]

@@ -75,6 +75,7 @@ impl RecoveryKey {
         )
     }
 
+    /// Takes only keys and comments, each on a line of its own, as age does.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let keys = lines.map(str::parse).collect::<Result<Vec<_>, _>>().ok().filter(|keys| !keys.is_empty());

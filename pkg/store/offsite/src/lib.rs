@@ -7,6 +7,7 @@
 //! | `log/CLUSTER/FROM-TO-TIME.age` | A segment with the changes after one revision up to another, encrypted |
 //! | `checksums/CLUSTER/FROM-TO-TIME.CHECKSUM` | An empty object, written after the segment was read back |
 //! | `lines.json` | The administrator's choice between [`timelines`] |
+//! | `moved.json` | A [`MoveNote`]: the cluster has gone on in another folder |
 //! | `volumes/NAME/` | The restic repository of a volume. `password.age` or `password-*.age` in it has its password, encrypted with age |
 //!
 //! Servers have only public keys, so they cannot read the bucket's snapshots. They [`check`] sizes and checksums.
@@ -26,6 +27,7 @@ mod error;
 pub mod history;
 mod keys;
 pub mod moment;
+mod moved;
 mod objects;
 mod probe;
 mod retention;
@@ -41,12 +43,14 @@ mod transport;
 mod upload;
 pub mod uploader;
 mod verification;
+mod versions;
 mod volumes;
 
 pub use address::BucketAddress;
 pub use bucket::Bucket;
 pub use error::Error;
 pub use keys::{AgeRecipient, RecoveryKey};
+pub use moved::MoveNote;
 pub use settings::{AMAZON, BucketLookup, S3Settings};
 pub use snapshots::without_ending;
 pub use survey::BucketSurvey;

@@ -49,6 +49,9 @@ pub async fn fetch(
     progress: impl Fn(usize, usize),
 ) -> Result<FetchedArchive, Error> {
     let survey = bucket.survey_with(Some(key)).await?;
+    if survey.snapshots.iter().all(|remote| remote.data.is_none()) {
+        bucket.check_not_emptied().await?;
+    }
     findings.problems.extend(survey.choice_problem.clone());
     let reader = PointInTimeReader { bucket, key, survey: &survey, time: wanted.time };
     let base = reader.base(wanted.timeline, findings).await;

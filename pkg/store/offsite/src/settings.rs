@@ -88,6 +88,17 @@ impl S3Settings {
         Ok(Some(url.replacen("://", &format!("://{}.", self.bucket), 1)))
     }
 
+    /// The URL to which requests for the whole bucket go.
+    pub(crate) fn bucket_url(&self) -> Result<String, Error> {
+        let Self { bucket, region, .. } = self;
+        Ok(match (self.url()?, self.is_virtual_hosted()) {
+            (Some(url), true) => format!("{url}/"),
+            (Some(url), false) => format!("{url}/{bucket}"),
+            (None, true) => format!("https://{bucket}.s3.{region}.amazonaws.com/"),
+            (None, false) => format!("https://s3.{region}.amazonaws.com/{bucket}"),
+        })
+    }
+
     /// The library would put other characters into URLs and headers unchecked.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let is_name = |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));

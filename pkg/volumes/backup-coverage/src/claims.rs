@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::Value;
 use volume_api::hand_written::{self, BackupObstacle};
 use volume_api::volume::LocalVolume;
+use workload_needs::Storage;
 
-use crate::needs::remote_source;
 use crate::workload::opts_out;
 
 pub(crate) struct VolumeData {
@@ -26,6 +26,8 @@ pub(crate) struct VolumeData {
 pub(crate) enum DataPlace {
     /// A directory that Coracle can back up.
     Local,
+    /// A directory of the S3 server that has the backups.
+    Bucket,
     /// A path on a node that it does not back up.
     OtherPath(BackupObstacle),
     /// With a description of the storage.
@@ -44,19 +46,24 @@ impl VolumeData {
         }
 
         let volume: PersistentVolume = apimachinery::json::from_value(object).unwrap_or_default();
-        let place = match hand_written::obstacle(&volume) {
+        let obstacle = hand_written::obstacle(&volume);
+        let record = LocalVolume::of(volume).map(|local| local.record).unwrap_or_default();
+        let place = match obstacle {
+            _ if record.holds_bucket => DataPlace::Bucket,
             Some(obstacle) => DataPlace::OtherPath(obstacle),
             None => place_of(spec),
         };
-        let record = LocalVolume::of(volume).map(|local| local.record).unwrap_or_default();
         Some(Self {
             name: object.name().to_owned(),
             namespace: spec.str_at("claimRef/namespace").to_owned(),
             claim: spec.str_at("claimRef/name").to_owned(),
             place,
             has_backup: record.backup.last.is_some() && !record.backup.has_old_destination,
-            backups_have_stopped: record.backup.last.is_some() && !record.backup.is_expected && !is_released,
-            has_opted_out: record.is_excluded || opts_out(object),
+            backups_have_stopped: record.backup.last.is_some()
+                && !record.backup.is_expected
+                && !is_released
+                && !record.holds_bucket,
+            has_opted_out: record.is_excluded && !record.holds_bucket || opts_out(object),
             is_released,
             is_ephemeral: false,
         })
@@ -72,10 +79,9 @@ impl VolumeData {
 }
 
 fn place_of(spec: &Value) -> DataPlace {
-    if spec["local"].is_object() || spec["hostPath"].is_object() {
-        return DataPlace::Local;
+    match Storage::of(spec) {
+        Some(Storage::HostPath(_)) => DataPlace::Local,
+        Some(remote) => DataPlace::Remote(remote.to_string()),
+        None => DataPlace::Remote("other storage".to_owned()),
     }
-
-    let of_driver = spec["csi"]["driver"].as_str().map(|driver| format!("a volume of the CSI driver {driver}"));
-    DataPlace::Remote(of_driver.or_else(|| remote_source(spec)).unwrap_or_else(|| "other storage".to_owned()))
 }

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::Serialize;
 use volume_api::volume::BACKUP_CHOICE;
 
+use crate::claims::DataPlace;
 use crate::gap::{CoverageGap, GapKind};
 use crate::objects::ClusterObjects;
 use crate::workload::{Workload, WorkloadName};
@@ -33,7 +34,7 @@ impl Coverage {
         for volume in objects.volumes.values().filter(|volume| !volume.is_ephemeral) {
             if volume.has_opted_out {
                 opted_out.insert(format!("claim {}", volume.claim_name()));
-            } else if !volume.has_backup || volume.backups_have_stopped {
+            } else if !volume.has_backup || volume.backups_have_stopped || matches!(volume.place, DataPlace::Bucket) {
                 let gap = CoverageGap::of_volume(volume);
                 gaps.insert(key(&gap), gap);
             } else if !volume.is_released {

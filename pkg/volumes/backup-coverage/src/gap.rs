@@ -1,11 +1,13 @@
 //! The things that a recovery would not bring back, and the remedy for each.
 
 use client::ObjectKey;
+use jiff::Timestamp;
 use serde::Serialize;
 use volume_api::volume::HOSTNAME;
+use workload_needs::NodeNeed;
 
 use crate::claims::{DataPlace, VolumeData};
-use crate::needs::NodeNeed;
+use crate::inner_bucket::InnerBucket;
 use crate::workload::WorkloadName;
 
 const OWN_TOOLS: &str =
@@ -58,6 +60,7 @@ impl CoverageGap {
 
         let (why, remedy) = match &volume.place {
             DataPlace::Local => (String::new(), "`coracle backup now` takes one, or says why it cannot.".to_owned()),
+            DataPlace::Bucket => (": it holds the bucket itself".to_owned(), InnerBucket::REMEDY.to_owned()),
             DataPlace::OtherPath(obstacle) => (
                 format!(": {obstacle}"),
                 format!("To cover it: {}.", obstacle.remedy(&ObjectKey::new(&volume.namespace, &volume.claim))),
@@ -85,6 +88,15 @@ impl CoverageGap {
         let message = "the bucket lacks the objects that are newer than its last snapshot".to_owned();
         let remedy = "Run `coracle backup now`. After `coracle backup setup`, each change is saved within seconds.";
         Self::new(GapKind::Unsaved, "", message, remedy)
+    }
+
+    /// A PVC that a state lacks, although it has a later backup.
+    pub fn of_later_backup(claim: &ObjectKey, time: Timestamp, is_deleted: bool) -> Self {
+        let time = apimachinery::time::format(time);
+        let end = if is_deleted { ", from its deletion" } else { "" };
+        let message = format!("that state lacks the PVC {claim}, which has a later backup of {time}{end}");
+        let remedy = format!("After the recovery, `coracle recover -n {}` brings it back.", claim.namespace);
+        Self::new(GapKind::Unsaved, &claim.to_string(), message, &remedy)
     }
 
     pub(crate) fn of_lone_pod(is_static: bool) -> Self {

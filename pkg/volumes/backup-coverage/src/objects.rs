@@ -6,9 +6,9 @@ use apimachinery::image::{split_registry, stored_name};
 use apimachinery::meta::ObjectExt as _;
 use jiff::Timestamp;
 use serde_json::Value;
+use workload_needs::{CLAIMS, NodeNeed, pod_template};
 
 use crate::claims::VolumeData;
-use crate::needs::{CLAIMS, NodeNeed};
 use crate::pods::{PodState, container_statuses, is_true};
 use crate::workload::{RunningWorkload, Workload, WorkloadName, opts_out};
 
@@ -141,7 +141,7 @@ impl ClusterObjects {
             return;
         }
 
-        let template = object.at("spec/jobTemplate/spec/template").unwrap_or(&object["spec"]["template"]);
+        let template = pod_template(object);
         let mut workload = Workload::of(kind, object, template);
         let node = template.str_at("spec/nodeName");
         if !node.is_empty() {

@@ -49,10 +49,6 @@ pub(crate) fn is_true(object: &Value, kind: &str) -> bool {
     condition(object, kind).is_some_and(|condition| condition["status"] == "True")
 }
 
-pub(crate) fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
-    pod.array_at("spec/initContainers").iter().chain(pod.array_at("spec/containers"))
-}
-
 pub(crate) fn container_statuses(pod: &Value) -> impl Iterator<Item = &Value> {
     pod.array_at("status/initContainerStatuses").iter().chain(pod.array_at("status/containerStatuses"))
 }

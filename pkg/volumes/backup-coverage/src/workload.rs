@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use volume_api::volume::BACKUP_CHOICE;
+use workload_needs::{PodNeeds, is_system_daemon};
 
-use crate::needs::PodNeeds;
 use crate::pods::PodState;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -65,14 +65,12 @@ pub(crate) struct Workload {
 impl Workload {
     /// A pod is its own `template`.
     pub fn of(kind: &str, object: &Value, template: &Value) -> Self {
-        let is_of_system =
-            object.namespace() == "kube-system" || template.str_at("spec/priorityClassName").starts_with("system-");
         Self {
             needs: PodNeeds::of(template),
             replicas: object.i64_at("spec/replicas").and_then(|count| count.try_into().ok()),
             created: object.meta_str("creationTimestamp").parse().ok(),
             has_opted_out: opts_out(object) || opts_out(template),
-            is_system_daemon: kind == "daemonset" && is_of_system,
+            is_system_daemon: kind == "daemonset" && is_system_daemon(object),
             ..Self::default()
         }
     }

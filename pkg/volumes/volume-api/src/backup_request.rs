@@ -2,47 +2,67 @@
 
 use crate::record::VolumeRecord;
 
-/// It ends the request's ID, because an earlier server would drop a new field. Such a server keeps the backup.
+/// These end the request's ID, because an earlier server would drop a new field. Such a server keeps the backup.
 const EXPIRING: &str = "-expiring";
+const BEFORE_RESTORE: &str = "-before-restore";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// If two requests share a backup, the later variant wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupLifetime {
-    UntilDeleted,
     /// The backup counts as a scheduled one.
     ByRetention,
+    /// The backup has the present objects, pushes out no other backup, and expires by itself.
+    BeforeRestore,
+    UntilDeleted,
 }
 
 impl VolumeRecord {
-    /// The new request replaces an open one, and so takes over its wish for a backup that stays.
+    /// The new request replaces an open one, and so takes over its lifetime if that is longer.
     pub fn request_backup(&mut self, id: &str, lifetime: BackupLifetime) {
-        let stays = lifetime == BackupLifetime::UntilDeleted || self.wants_lasting_backup();
-        self.backup_request = Some(if stays { id.to_owned() } else { format!("{id}{EXPIRING}") });
+        let ending = match lifetime.max(self.requested_lifetime().unwrap_or(lifetime)) {
+            BackupLifetime::ByRetention => EXPIRING,
+            BackupLifetime::BeforeRestore => BEFORE_RESTORE,
+            BackupLifetime::UntilDeleted => "",
+        };
+        self.backup_request = Some(format!("{id}{ending}"));
     }
 
     pub fn open_backup_request(&self) -> Option<&String> {
         self.backup_request.as_ref().filter(|request| Some(*request) != self.backup.served.as_ref())
     }
 
+    /// The lifetime that the open request asks for.
+    pub fn requested_lifetime(&self) -> Option<BackupLifetime> {
+        Some(match self.open_backup_request()? {
+            request if request.ends_with(EXPIRING) => BackupLifetime::ByRetention,
+            request if request.ends_with(BEFORE_RESTORE) => BackupLifetime::BeforeRestore,
+            _ => BackupLifetime::UntilDeleted,
+        })
+    }
+
     pub fn wants_lasting_backup(&self) -> bool {
-        self.open_backup_request().is_some_and(|request| !request.ends_with(EXPIRING))
+        self.requested_lifetime() == Some(BackupLifetime::UntilDeleted)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::BackupLifetime::{ByRetention, UntilDeleted};
+    use super::BackupLifetime::{BeforeRestore, ByRetention, UntilDeleted};
     use super::*;
 
     #[test]
     fn a_backup_expires_only_if_all_its_requests_allow_that() {
-        for (first, second, stays) in
-            [(ByRetention, ByRetention, false), (UntilDeleted, ByRetention, true), (ByRetention, UntilDeleted, true)]
-        {
+        for (first, second, lifetime) in [
+            (ByRetention, ByRetention, ByRetention),
+            (UntilDeleted, ByRetention, UntilDeleted),
+            (ByRetention, UntilDeleted, UntilDeleted),
+            (BeforeRestore, ByRetention, BeforeRestore),
+            (UntilDeleted, BeforeRestore, UntilDeleted),
+        ] {
             let mut record = VolumeRecord::default();
             record.request_backup("1", first);
             record.request_backup("2", second);
-            assert!(record.open_backup_request().is_some());
-            assert_eq!(record.wants_lasting_backup(), stays, "{first:?}, then {second:?}");
+            assert_eq!(record.requested_lifetime(), Some(lifetime), "{first:?}, then {second:?}");
         }
     }
 

@@ -6,6 +6,7 @@ use apimachinery::stored_time::is_in_future;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::backup_objects::BackupOccasion;
 use crate::counter::CopyCounter;
 use crate::job::CopyMethod;
 
@@ -38,6 +39,12 @@ pub struct CopyState {
     /// The destination for which a released volume needs no further backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_for: Option<String>,
+    /// The occasion of the last attempt, which its retry keeps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub occasion: Option<BackupOccasion>,
+    /// When the last backup without an occasion began, unless that is `attempted`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub regular: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -81,6 +88,11 @@ impl CopyState {
     pub fn last_time(&self, now: Timestamp) -> Option<Timestamp> {
         let time = self.last.as_ref()?.time;
         Some(self.attempted.filter(|begun| time < *begun || is_in_future(time, now)).unwrap_or(time))
+    }
+
+    /// The time from which the schedule counts. A backup with an occasion does not shift it.
+    pub fn last_regular(&self) -> Option<Timestamp> {
+        self.regular.or(self.attempted)
     }
 
     pub fn succeed(&mut self, attempted: Timestamp, copy: CompleteCopy) {

@@ -16,6 +16,9 @@ pub enum FileKind {
     Pack,
     /// The server holds the locks of a job. With a write of this kind, a backup asks it to make its lock exclusive.
     Lock,
+    /// The [`crate::backup_objects`]. Only a server reaches them, so no message of a job can name this kind.
+    #[serde(skip)]
+    Objects,
 }
 
 impl FileKind {
@@ -27,6 +30,7 @@ impl FileKind {
             Self::Index => "index",
             Self::Pack => "data",
             Self::Lock => "locks",
+            Self::Objects => "objects",
         }
     }
 }
@@ -152,6 +156,12 @@ mod tests {
         assert_eq!(path(FileKind::Pack, &id), Some(format!("data/ab/{id}")));
         assert_eq!(path(FileKind::Config, "../x").as_deref(), Some("config"));
         assert_eq!(path(FileKind::Index, &format!("../{}", &id[3..])), None);
+    }
+
+    #[test]
+    fn no_node_can_ask_for_the_objects() {
+        assert!(serde_json::from_str::<FileKind>(r#""Lock""#).is_ok());
+        assert!(serde_json::from_str::<FileKind>(r#""Objects""#).is_err());
     }
 
     #[test]

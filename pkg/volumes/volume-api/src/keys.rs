@@ -43,12 +43,23 @@ impl std::fmt::Debug for Password {
 pub struct MissingKey;
 
 pub fn password(secret: &Secret, repository: &RepositoryName) -> Result<Password, MissingKey> {
-    let entry = |name: &str| secret.data.as_ref()?.get(name).map(|value| &value.0).filter(|value| !value.is_empty());
-    if let Some(imported) = entry(&repository.volume) {
+    if let Some(imported) = entry(secret, &repository.volume) {
         return Ok(Password(String::from_utf8_lossy(imported).into_owned()));
     }
-    let key = hmac::Key::new(hmac::HMAC_SHA256, entry(KEY).ok_or(MissingKey)?);
-    Ok(Password(hex::encode(hmac::sign(&key, repository.to_string().as_bytes()))))
+    Ok(Password(hex::encode(derive(secret, &repository.to_string())?)))
+}
+
+/// The key of a repository's [`crate::backup_objects`]. No repository has a slash in its name, so it is no node's password.
+pub(crate) fn objects_key(secret: &Secret, repository: &RepositoryName) -> Result<hmac::Tag, MissingKey> {
+    derive(secret, &format!("objects/{repository}"))
+}
+
+fn entry<'a>(secret: &'a Secret, name: &str) -> Option<&'a [u8]> {
+    secret.data.as_ref()?.get(name).map(|value| &value.0[..]).filter(|value| !value.is_empty())
+}
+
+fn derive(secret: &Secret, purpose: &str) -> Result<hmac::Tag, MissingKey> {
+    Ok(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, entry(secret, KEY).ok_or(MissingKey)?), purpose.as_bytes()))
 }
 
 pub fn home(secret: &Secret) -> Option<&str> {
@@ -73,7 +84,7 @@ pub fn get_or_create(client: &kube::Client) -> BoxFuture<'_, kube::Result<Secret
     })
 }
 
-fn new_secret() -> Secret {
+pub(crate) fn new_secret() -> Secret {
     Secret {
         metadata: ObjectMeta { name: Some(SECRET.to_owned()), ..ObjectMeta::default() },
         data: Some([(KEY.to_owned(), ByteString(rand::random::<[u8; 32]>().to_vec()))].into()),
@@ -104,6 +115,10 @@ mod tests {
         assert_eq!(
             password(&secret, &RepositoryName::parse("a_b_c").unwrap()).unwrap().0,
             "73f64cc25173226e6bbf8a66b027f3382b99f028f67c8976f58db14f637aec28"
+        );
+        assert_eq!(
+            hex::encode(objects_key(&secret, &RepositoryName::parse("a_b_c").unwrap()).unwrap()),
+            "220c278e7045dbf90b4b9799d5618ed35aff3d414177be545c1765dc02ddfd49"
         );
     }
 }

@@ -13,6 +13,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod backup_objects;
 pub mod backup_request;
 pub mod catalogue;
 pub mod copy_rules;
@@ -37,6 +38,7 @@ pub mod room;
 pub mod stamp;
 pub mod standby;
 pub mod timelines;
+pub mod upgrades;
 pub mod volume;
 pub mod volume_operation;
 pub mod wire;

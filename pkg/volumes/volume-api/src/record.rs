@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde::{Deserialize, Serialize};
 
+use crate::backup_objects::{BackupOccasion, ObjectsState};
 pub use crate::copy_state::{CompleteCopy, CopyFailure, CopyState};
 use crate::counter::CopyCounter;
 use crate::files::RepositoryName;
@@ -16,6 +17,7 @@ use crate::location::VolumeLocation;
 use crate::operation::{Operation, OperationOutcome};
 use crate::stamp::timeline::{NewerData, TimelinePoint};
 use crate::stamp::{DataVersion, is_default};
+use crate::upgrades::UpgradeState;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -28,6 +30,9 @@ pub struct VolumeRecord {
     /// The claim had opted out at the last time of the schedule.
     #[serde(skip_serializing_if = "is_default")]
     pub is_excluded: bool,
+    /// Its pods serve the bucket, so each backup would copy the bucket into itself. The volume is then excluded too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub holds_bucket: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub standby: CopyState,
     /// The node that gets the next standby copy.
@@ -106,6 +111,13 @@ pub struct VolumeRecord {
     /// `coracle recover` keeps new pods away until the application has its objects too.
     #[serde(skip_serializing_if = "is_default")]
     pub awaits_objects: bool,
+    /// The ID of the [`crate::backup_objects`] that were last saved for this volume.
+    #[serde(skip_serializing_if = "is_default")]
+    pub objects: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub objects_state: ObjectsState,
+    #[serde(skip_serializing_if = "is_default")]
+    pub upgrades: UpgradeState,
 }
 
 /// A backup of another namespace that may fill a new volume. Only those who may write PersistentVolumes can grant it.
@@ -117,6 +129,15 @@ pub struct GrantedBackup {
 }
 
 impl VolumeRecord {
+    /// Why an excluded volume gets no backups, as the end of a sentence about its PVC.
+    pub fn exclusion(&self) -> &'static str {
+        if self.holds_bucket {
+            "holds the bucket itself, and gets no backup into it"
+        } else {
+            "has opted out of backups"
+        }
+    }
+
     pub fn is_granted(&self, repository: &RepositoryName, time: Timestamp) -> bool {
         self.granted
             .as_ref()
@@ -155,7 +176,11 @@ impl VolumeRecord {
 
     /// The newest backup shows other data than the volume, so the volume needs a new one.
     pub fn forget_backup(&mut self) {
-        self.backup = CopyState { is_expected: self.backup.is_expected, ..CopyState::default() };
+        self.backup = CopyState {
+            is_expected: self.backup.is_expected,
+            regular: self.backup.last_regular(),
+            ..CopyState::default()
+        };
     }
 
     /// The original of a move may go only while the volume continues its data.
@@ -247,4 +272,9 @@ pub struct BackupDescription {
     /// The node adds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<TimelinePoint>,
+    /// The ID of the file with the backup's [`crate::backup_objects`]. `None` in the backups of version 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objects: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub occasion: Option<BackupOccasion>,
 }

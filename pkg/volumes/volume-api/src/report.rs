@@ -99,6 +99,11 @@ fn backup_problem(volume: &LocalVolume, now: Timestamp) -> Option<String> {
     (now > state.overdue_at?).then(|| format!("its backup is overdue, and the last one is {age}; {advice}"))
 }
 
+fn objects_problem(volume: &LocalVolume) -> Option<String> {
+    let why = volume.record.objects_state.failure.as_ref().filter(|_| volume.record.backup.is_expected)?;
+    Some(format!("its last backup lacks the objects of its namespace: {why}; `coracle backup now` tries again"))
+}
+
 /// From this time on, the last standby copy is too old. A copy that is as far in the future counts as too old already.
 fn standby_overdue_at(volume: &LocalVolume, now: Timestamp) -> Option<Timestamp> {
     let time = volume.record.standby.last_time(now)?;
@@ -119,7 +124,7 @@ pub fn conditions(volume: &LocalVolume, now: Timestamp) -> Vec<PersistentVolumeC
     let record = &volume.record;
     let has_come = |time: Option<Timestamp>| time.is_some_and(|time| time <= now);
     let backup = match record.is_excluded {
-        true => Some(condition(BACKED_UP, false, "Excluded", "The PVC has opted out of backups".to_owned())),
+        true => Some(condition(BACKED_UP, false, "Excluded", format!("The PVC {}", record.exclusion()))),
         false if lacks_backup(volume) && record.backup.failure.is_none() => {
             Some(condition(BACKED_UP, false, "NoBackup", "The volume has no backup yet".to_owned()))
         }
@@ -158,7 +163,7 @@ pub fn problems(volume: &LocalVolume, now: Timestamp) -> Vec<String> {
     }
 
     let mut problems = data_report::problems(volume);
-    problems.extend(backup_problem(volume, now));
+    problems.extend(backup_problem(volume, now).or_else(|| objects_problem(volume)));
     problems
         .extend(record.standby.failure.iter().map(|failure| format!("its standby copy fails: {}", failure.message)));
     if let Some(time) = record.standby.last_time(now)

@@ -1,10 +1,12 @@
-//! Decides which scheduled backups of a volume go. Requested ones stay until a person deletes them.
+//! Decides which backups of a volume go. Requested ones stay until a person deletes them. Those with an occasion never count
+//! among the scheduled ones, so they push none out.
 
 use std::cmp::Reverse;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::backup_objects::BackupOccasion;
 use crate::counter::credible_times;
 use crate::timelines::{DatedBackup, TimelineView};
 
@@ -14,6 +16,8 @@ const DAY_SECONDS: i64 = 24 * 3600;
 const PERIODS: [(i64, usize); 2] = [(DAY_SECONDS, 7), (7 * DAY_SECONDS, 4)];
 /// The first Monday of 1970.
 const FIRST_MONDAY: i64 = 4 * DAY_SECONDS;
+/// A restore can be taken back for at least this long.
+const BEFORE_RESTORE_KEPT: SignedDuration = SignedDuration::from_secs(7 * DAY_SECONDS);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retention {
@@ -38,14 +42,34 @@ impl Retention {
         backups: &'a [DatedBackup],
         own: Timestamp,
     ) -> Vec<&'a DatedBackup> {
-        let mut scheduled = timelines.governed(backups, own);
-        scheduled.retain(|backup| backup.label.as_ref().is_none_or(|label| !label.is_requested));
+        let (mut scheduled, mut others): (Vec<_>, Vec<_>) = timelines
+            .governed(backups, own)
+            .into_iter()
+            .partition(|backup| backup.label.as_ref().is_none_or(|label| !label.is_requested));
+        others.retain(|backup| self.has_outlived_its_occasion(backup, &scheduled, own));
         scheduled.sort_by_key(|backup| (backup.time != own, Reverse(backup.counter())));
 
         let mut kept = self.kept(scheduled.iter().map(|backup| backup.time).collect());
         kept.extend(self.kept(scheduled.iter().filter(|it| !it.is_damaged).map(|it| it.time).collect()));
         scheduled.retain(|backup| !kept.contains(&backup.time));
+        scheduled.append(&mut others);
         scheduled
+    }
+
+    /// A backup with an occasion stays for as long as it would be among the newest scheduled ones.
+    fn has_outlived_its_occasion(self, backup: &DatedBackup, scheduled: &[&DatedBackup], own: Timestamp) -> bool {
+        let newest = match self {
+            Self::All => return false,
+            Self::Newest(count) => count,
+            Self::Thinned => NEWEST,
+        };
+        let is_old_enough = match backup.label.as_ref().and_then(|label| label.occasion) {
+            None => false,
+            Some(BackupOccasion::BeforeRestore) => own.duration_since(backup.time) > BEFORE_RESTORE_KEPT,
+            Some(BackupOccasion::AfterUpgrade | BackupOccasion::AfterRestore) => backup.time != own,
+        };
+        is_old_enough
+            && scheduled.iter().filter(|it| !it.is_damaged && it.counter() > backup.counter()).count() >= newest
     }
 
     fn kept(self, newest_first: Vec<Timestamp>) -> Vec<Timestamp> {
@@ -94,6 +118,38 @@ mod tests {
 
         let days: Vec<f64> = all.iter().map(|it| it.time.as_second() as f64 / DAY_SECONDS as f64).collect();
         assert_eq!(days, [0.0, 38.5, 45.5, 52.5, 53.5, 54.5, 55.5, 56.5, 57.5, 58.0, 58.5, 59.0, 59.5]);
+    }
+
+    fn with_occasion(at: i64, occasion: BackupOccasion) -> DatedBackup {
+        let mut made = backup("a", at);
+        let label = made.label.as_mut().unwrap();
+        (label.is_requested, label.occasion) = (true, Some(occasion));
+        made
+    }
+
+    #[test]
+    fn backups_after_upgrades_push_out_nothing_and_expire_by_themselves() {
+        let mut all = vec![backup("a", 1)];
+        all.extend((2..=4).map(|at| with_occasion(at, BackupOccasion::AfterUpgrade)));
+        assert!(expired(1, &view("a"), &all, 4).is_empty());
+
+        all.push(backup("a", 5));
+        assert!(expired(2, &view("a"), &all, 5).is_empty());
+
+        all.push(backup("a", 6));
+        assert_eq!(expired(2, &view("a"), &all, 6), [1, 2, 3, 4]);
+        assert!(expired(0, &view("a"), &all, 6).is_empty());
+
+        all[4].is_damaged = true;
+        assert!(expired(2, &view("a"), &all, 6).is_empty());
+    }
+
+    #[test]
+    fn a_backup_before_a_restore_stays_for_a_week() {
+        let all = |last| [with_occasion(0, BackupOccasion::BeforeRestore), backup("a", last)];
+        assert!(expired(1, &view("a"), &all(168), 168).is_empty());
+        assert_eq!(expired(1, &view("a"), &all(169), 169), [0]);
+        assert!(expired(2, &view("a"), &all(9000), 9000).is_empty(), "one wrong clock is not enough");
     }
 
     #[test]

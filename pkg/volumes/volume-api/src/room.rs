@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The kernel's own words. A failure that has them is about a full disk, on whichever machine.
 pub const NO_SPACE: &str = "No space left on device";
+/// Ends a failure that is about the bucket or the directory of the backups, and not about a node's disk.
+pub const BACKUPS_FULL: &str = "there is no room for backups: add some, or free it with `coracle backup delete`";
 /// The reserve is a twentieth of the disk, within these limits.
 const RESERVE_SHARE: u64 = 20;
 const RESERVE_MIN: u64 = 4 << 20;

@@ -12,6 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::backup_objects::BackupOccasion;
 use crate::counter::CopyCounter;
 
 /// A copy of a cluster looks like its successor until the original writes again.
@@ -69,7 +70,10 @@ pub struct BackupLabel {
     pub timeline: TimelineLabel,
     pub epoch: u64,
     pub counter: Option<CopyCounter>,
+    /// It is also set for a backup with an occasion, so that a worker of 0.5.0 neither counts nor deletes that one.
     pub is_requested: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub occasion: Option<BackupOccasion>,
 }
 
 impl BackupLabel {
@@ -78,18 +82,26 @@ impl BackupLabel {
         json::from_value(json::from_str::<Value>(description).ok()?.get(LABEL)?).ok()
     }
 
-    /// Returns the description with a label. The epoch and the counter are those of the description.
+    /// Returns the description with a label. The epoch, the counter and the occasion are those of the description.
     pub fn attach(description: &str, timeline: &TimelineLabel, is_requested: bool) -> serde_json::Result<String> {
         let mut fields: Map<String, Value> = json::from_str(description)?;
         let epoch = fields.get("version").and_then(|version| version["epoch"].as_u64()).unwrap_or(0);
         let counter = fields.get("counter").and_then(|counter| json::from_value(counter).ok());
-        let label = Self { timeline: timeline.clone(), epoch, counter, is_requested };
+        let occasion = fields.get("occasion").and_then(|occasion| json::from_value(occasion).ok());
+        let is_requested = is_requested || occasion.is_some();
+        let label = Self { timeline: timeline.clone(), epoch, counter, is_requested, occasion };
         fields.insert(LABEL.to_owned(), serde_json::to_value(label)?);
         serde_json::to_string(&fields)
     }
 
     pub fn kind(&self) -> &'static str {
-        if self.is_requested { "requested" } else { "scheduled" }
+        match self.occasion {
+            Some(BackupOccasion::AfterUpgrade) => "after-upgrade",
+            Some(BackupOccasion::BeforeRestore) => "before-restore",
+            Some(BackupOccasion::AfterRestore) => "after-restore",
+            None if self.is_requested => "requested",
+            None => "scheduled",
+        }
     }
 
     pub fn tags(&self) -> [String; 3] {
@@ -323,5 +335,10 @@ pub(crate) mod tests {
         let labelled = BackupLabel::attach(plain, &TimelineLabel::new(Some(10), &[]), true).unwrap();
         assert_eq!(BackupLabel::read(&labelled).unwrap().tags(), ["line=000000000000000a", "epoch=3", "requested"]);
         assert_eq!(BackupLabel::read(&labelled).unwrap().counter, Some(CopyCounter::at(hour(1))));
+
+        let labelled =
+            BackupLabel::attach(r#"{"occasion": "AfterUpgrade"}"#, &TimelineLabel::default(), false).unwrap();
+        let label = BackupLabel::read(&labelled).unwrap();
+        assert_eq!((label.kind(), label.is_requested), ("after-upgrade", true));
     }
 }

@@ -63,6 +63,8 @@ pub enum Error {
         "{holder:?} has locked the repository {repository}; a lock that nobody renews ends after {minutes} minutes"
     )]
     Locked { repository: String, holder: String, minutes: u64 },
+    #[error("the unused data of the repository {0} is being deleted; try again")]
+    Pruning(String),
     #[error("the lock on the repository {0} was not renewed in time")]
     LockLapsed(String),
     #[error("cannot encode a file of the repository")]

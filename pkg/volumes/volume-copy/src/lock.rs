@@ -22,13 +22,15 @@ const EXCLUSIVE_LIFE: Duration = Duration::from_secs(90);
 const MARGIN: Duration = Duration::from_secs(20);
 /// The start of our host names. No machine has such a name, so restic looks for no process.
 const HOST: &str = "coracle/";
+/// The start of the owner of a lock under which data is deleted at once. Such a lock keeps our readers out too.
+pub(crate) const PRUNER: &str = "prune-";
 
 /// Stands in for the process ID, which two servers can share.
 static PROCESS: LazyLock<u32> = LazyLock::new(|| rand::random::<u32>() >> 1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockMode {
-    /// Goes on if it may not write its lock. Our own prunes do not stop it, because they delete data a day later.
+    /// Goes on if it may not write its lock. The prune after a backup does not stop it, because that deletes data a day later.
     Read,
     Write,
     Exclusive,
@@ -63,11 +65,19 @@ impl RepositoryLock {
         owner: &str,
         mode: LockMode,
     ) -> Result<Self> {
-        let raw = RawRepository::new(files, name, password);
-        let mut lock = Self { raw, host: format!("{HOST}{owner}"), mode, id: None, renewed: Timestamp::now() };
+        let mut lock = Self::unwritten(RawRepository::new(files, name, password), owner, mode);
         lock.renew()?;
         lock.check_others(mode)?;
         Ok(lock)
+    }
+
+    /// A lock that has no file until it is renewed or made exclusive.
+    pub(crate) fn unwritten(raw: RawRepository, owner: &str, mode: LockMode) -> Self {
+        Self { raw, host: format!("{HOST}{owner}"), mode, id: None, renewed: Timestamp::now() }
+    }
+
+    pub(crate) fn is_due_for_renewal(&self) -> bool {
+        age(self.renewed) >= self.renewal_interval()
     }
 
     /// Keeps the present mode if another program has a lock.
@@ -131,7 +141,7 @@ impl RepositoryLock {
         let _ = self.raw.remove(FileKind::Lock, id);
     }
 
-    fn check_others(&self, mode: LockMode) -> Result<()> {
+    pub(crate) fn check_others(&self, mode: LockMode) -> Result<()> {
         for id in self.raw.list(FileKind::Lock)?.keys().filter(|id| Some(*id) != self.id.as_ref()) {
             let contents = self.raw.read(FileKind::Lock, id)?.unwrap_or_default();
             let Some(other) = self.raw.parse::<LockFile>(&contents) else { continue };
@@ -144,6 +154,9 @@ impl RepositoryLock {
                 continue;
             }
 
+            if is_ours && other.exclusive && other.hostname[HOST.len()..].starts_with(PRUNER) {
+                return Err(Error::Pruning(self.raw.name.clone()));
+            }
             let conflicts = match mode {
                 LockMode::Read => other.exclusive && !is_ours,
                 LockMode::Write => other.exclusive && !has_same_owner,
@@ -205,6 +218,8 @@ mod tests {
             ("laptop", true, 31, [true, true, true]),
             ("coracle/spare", true, 0, [true, false, false]),
             ("coracle/spare", true, 2, [true, true, true]),
+            ("coracle/prune-1", true, 0, [false, false, false]),
+            ("coracle/prune-1", true, 2, [true, true, true]),
             ("coracle/own", true, 0, [true, true, true]),
         ] {
             let directory = tempfile::tempdir().unwrap();

@@ -298,7 +298,7 @@ impl VolumeRepository {
 
     /// Removes the data of a copy that has failed. The index goes first, so that no pack seems to be lost.
     pub(crate) fn discard_uncommitted(&self) -> Result<()> {
-        self.access.backend.close();
+        self.close();
         let written = std::mem::take(&mut *self.access.backend.written.lock());
         for kind in [FileKind::Index, FileKind::Pack] {
             for (_, id) in written.iter().filter(|(own, _)| *own == kind) {
@@ -312,8 +312,13 @@ impl VolumeRepository {
         self.raw().remove(FileKind::Snapshot, snapshot.id.to_hex().as_str())
     }
 
-    /// Deletes one copy. Its data goes with a later backup.
-    pub fn delete(&self, time: Timestamp) -> Result<()> {
+    /// Waits for the writes under way, and refuses all later ones.
+    pub(crate) fn close(&self) {
+        self.access.backend.close();
+    }
+
+    /// Deletes one copy, but not its data.
+    pub(crate) fn delete(&self, time: Timestamp) -> Result<()> {
         self.forget(&self.snapshot(time)?)
     }
 

@@ -107,7 +107,7 @@ impl VolumeRepository {
     }
 
     /// Deletes the data that no copy needs. Damaged copies keep what they still have.
-    fn prune_with(&self, options: &PruneOptions) -> Result<()> {
+    pub(crate) fn prune_with(&self, options: &PruneOptions) -> Result<()> {
         let stand_in;
         let (repository, plan) = match self.unless_lost(self.rustic().prune_plan(options))? {
             Some(plan) => (self, plan),

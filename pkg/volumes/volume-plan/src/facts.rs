@@ -12,6 +12,7 @@ use volume_api::inventory::{self, HeldData};
 use volume_api::placement::Misfits;
 use volume_api::volume::{LocalVolume, affinity_to, repels_pods};
 use volume_api::volume_operation::VolumeOperation;
+use workload_needs::{NodeTraits, StorageUsers};
 
 /// Read the volumes before the nodes' reports. A write of a volume fails if the object has changed since, so an outdated
 /// report changes no record.
@@ -26,6 +27,8 @@ pub struct ClusterFacts {
     pub volumes: Vec<LocalVolume>,
     pub claims: Vec<PersistentVolumeClaim>,
     pub users: Vec<ClaimUser>,
+    /// Everything in the cluster that uses a directory. [`crate::operation::needs_storage_users`] says when a step reads it.
+    pub storage_users: StorageUsers,
     pub operations: Vec<VolumeOperation>,
     pub backups: BackupListing,
     /// By claim.
@@ -41,6 +44,7 @@ pub struct NodeFacts {
     pub repels_pods: bool,
     /// The affinity of a volume on this node.
     pub affinity: VolumeNodeAffinity,
+    pub traits: NodeTraits,
     /// The UIDs of the pods that the node stops by itself.
     pub permits: Vec<String>,
     /// The permits date from the machine's present boot.
@@ -83,7 +87,12 @@ pub struct PodFacts {
 
 impl NodeFacts {
     pub fn of(node: &Node, report: NodeReport) -> Self {
+        let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
         Self {
+            traits: NodeTraits {
+                labels: node.metadata.labels.clone().unwrap_or_default(),
+                addresses: addresses.map(|address| address.address.clone()).collect(),
+            },
             is_lost: is_lost(node),
             is_cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)),
             repels_pods: repels_pods(node),

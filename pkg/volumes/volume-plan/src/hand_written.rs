@@ -133,7 +133,7 @@ pub(crate) fn check_plan(facts: &ClusterFacts, plan: &ClaimPlan) -> Result<(), R
 
     let arrived = LocalVolume { node: plan.node.clone(), ..volume.clone() };
     match facts.volumes.iter().find(|other| other.shares_directory_with(&arrived)) {
-        Some(other) => Err(Refusal::SharedDirectory(volume.name.clone(), other.name.clone())),
+        Some(other) => Err(Refusal::PathTaken(volume.name.clone(), other.name.clone(), plan.node.clone())),
         None => Ok(()),
     }
 }

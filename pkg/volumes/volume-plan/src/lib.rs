@@ -7,6 +7,7 @@
 //! | [`disks::timelines`] | Has a directory gone back behind its copies? |
 //! | [`versions`] | To which data can a claim return? |
 //! | [`resolve()`] | Which source and node does an operation take for each claim? |
+//! | [`sharing`] | Would another user lose files with a directory that is replaced, moved or deleted? |
 //! | [`operation`] | What is the next step of an operation? |
 //! | [`upkeep`] | What does a volume need while no operation has it? |
 //!
@@ -23,6 +24,7 @@ pub mod operation;
 mod recency;
 mod refusal;
 mod resolve;
+pub mod sharing;
 pub mod survey;
 pub mod upkeep;
 pub mod versions;

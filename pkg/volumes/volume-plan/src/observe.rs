@@ -27,6 +27,11 @@ pub fn read<'a>(client: &'a Client, namespace: Option<&'a str>) -> BoxFuture<'a,
         let mut facts = ClusterFacts { now: Timestamp::now(), ..ClusterFacts::default() };
         facts.cluster = cluster_id(client).await?;
         read_objects(client, namespace, &mut facts).await?;
+        match read_storage_users(client, &mut facts).await {
+            // The plan of such a user is only a forecast. The controller reads the list before it replaces anything.
+            Err(kube::Error::Api(status)) if status.code == 403 => {}
+            outcome => outcome?,
+        }
 
         for node in Api::<Node>::all(client.clone()).list(&ListParams::default()).await? {
             facts.nodes.insert(node.name().to_owned(), NodeFacts::of(&node, NodeReport::Silent));
@@ -35,6 +40,14 @@ pub fn read<'a>(client: &'a Client, namespace: Option<&'a str>) -> BoxFuture<'a,
         let reachable = facts.nodes.keys().filter(|node| facts.is_reachable(node)).cloned().collect();
         read_reports(client, reachable, true, &mut facts).await;
         Ok(facts)
+    })
+}
+
+/// Fills in everything that uses a directory or a remote volume, in all namespaces.
+pub fn read_storage_users<'a>(client: &'a Client, facts: &'a mut ClusterFacts) -> BoxFuture<'a, kube::Result<()>> {
+    Box::pin(async move {
+        facts.storage_users = workload_needs::listing::storage_users(client).await?;
+        Ok(())
     })
 }
 

@@ -1,7 +1,10 @@
 //! The reasons why an operation does not begin.
 
+use std::fmt;
+
 use client::ObjectKey;
 use volume_api::data_report::{choice, list_command};
+use workload_needs::{Storage, UserName};
 
 /// The texts name the flags of `coracle volume`. The fields of a VolumeOperation have the same names, and it needs none
 /// for `--together`.
@@ -27,8 +30,12 @@ pub enum Refusal {
     Ephemeral(ObjectKey),
     #[error("the operation {1} on {0} is under way; wait for it, or run `coracle volume cancel -n {namespace} {name}`", namespace = .0.namespace, name = .0.name)]
     Busy(ObjectKey, String),
-    #[error("the volumes {0} and {1} share a directory")]
-    SharedDirectory(String, String),
+    #[error("{0}")]
+    Shared(Box<SharedDirectory>),
+    #[error(
+        "the volumes {0} and {1} would share a directory on {2}; `coracle volume restore` with --node takes another node"
+    )]
+    PathTaken(String, String, String),
     #[error("no controller would replace the pod {0}; delete it first")]
     BarePod(ObjectKey),
     #[error("the pod {0} may still run on {1}; once that is surely off, give --machine-is-off")]
@@ -128,5 +135,40 @@ impl Refusal {
     /// Whether the cause usually passes within seconds.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::NodeSilent(_) | Self::Unsettled(_) | Self::LastBackupPending(_))
+    }
+}
+
+/// The directory of a PVC, and another user of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedDirectory {
+    pub claim: ObjectKey,
+    pub path: String,
+    pub node: String,
+    pub user: UserName,
+    /// The other user's volume.
+    pub storage: Storage,
+    pub is_move: bool,
+}
+
+impl fmt::Display for SharedDirectory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { claim, path, node, user, storage, is_move } = self;
+        write!(
+            f,
+            "{claim} shares its directory {path} on {node} with {user}, which uses {storage} and would lose its files there; "
+        )?;
+        match user {
+            UserName::Volume { name, claim: None } => write!(f, "run `kubectl delete pv {name}` if nobody needs it")?,
+            UserName::Volume { .. } => write!(f, "give that PVC a directory of its own")?,
+            UserName::Workload { .. } => write!(f, "remove that mount, or tie those pods to another node")?,
+        }
+        if !is_move {
+            let ObjectKey { namespace, name } = claim;
+            write!(
+                f,
+                ", or restore into a new PVC with `coracle volume restore -n {namespace} {name} --as {name}-old`"
+            )?;
+        }
+        Ok(())
     }
 }

@@ -1,22 +1,20 @@
 //! Asks the nodes what their disks hold now. The records only have the controller's last look.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use client::{Api, Cached as _, Client};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::ListParams;
-use volume_api::inventory::{DataRole, HeldData};
 use volume_api::record::{DataFault, OldDirectory};
 use volume_api::volume::{LocalVolume, VolumeError};
 use volume_api::volume_operation::VolumeOperation;
 use volume_api::{data_report, report};
 
-pub use crate::disks::claim_of;
 use crate::disks::timelines;
 use crate::disks::{self, DataVerdict, settled_verdict};
+pub use crate::disks::{claim_of, path_of};
 use crate::facts::{ClusterFacts, NodeFacts, NodeReport};
 use crate::{observe, versions};
 
@@ -167,12 +165,4 @@ fn returned_writes(facts: &ClusterFacts, volume: &LocalVolume, old: &OldDirector
          `coracle volume acknowledge -n {} {}` keeps the PVC as it is",
         old.node, claim.namespace, claim.name
     ))
-}
-
-pub fn path_of(held: &HeldData) -> PathBuf {
-    match &held.role {
-        DataRole::Live => held.location.path(),
-        DataRole::Copy { .. } => held.location.copies(),
-        DataRole::SetAside { id, .. } => held.location.set_aside(id),
-    }
 }

@@ -6,9 +6,11 @@
 mod access;
 mod connection;
 mod locks;
+mod objects;
 mod passwords;
 mod place;
 mod relay;
+mod room;
 mod shelf;
 
 pub use connection::DialKubelet;

@@ -9,7 +9,7 @@ use volume_api::files::{FileError, FileResult};
 use volume_api::keys::Password;
 use volume_copy::{LockMode, RepositoryLock};
 
-use crate::place::BackupPlace;
+use crate::place::{BackupPlace, from_repository};
 
 /// A lock that stays becomes stale, so a job's result does not wait long for its removal.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(10);
@@ -28,13 +28,6 @@ pub(crate) struct HeldLock {
 
 fn failed(error: impl ToString) -> FileError {
     FileError::Failed(error.to_string())
-}
-
-fn from_lock(error: volume_copy::Error) -> FileError {
-    match error {
-        volume_copy::Error::Files(error) => error,
-        other => failed(other),
-    }
 }
 
 fn end_of(lock: &RepositoryLock) -> SystemTime {
@@ -69,14 +62,14 @@ impl HeldLock {
         };
 
         std::thread::Builder::new().name("coracle-lock".to_owned()).spawn(hold).map_err(failed)?;
-        taken.await.map_err(failed)?.map_err(from_lock)?;
+        taken.await.map_err(failed)?.map_err(from_repository)?;
         Ok(Self { repository, orders, end, released })
     }
 
     pub async fn change(&self, change: LockChange) -> Result<(), FileError> {
         let (answer, outcome) = oneshot::channel();
         self.orders.try_send((change, answer)).map_err(failed)?;
-        outcome.await.map_err(failed)?.map_err(from_lock)
+        outcome.await.map_err(failed)?.map_err(from_repository)
     }
 
     /// Gives a change of the repository up as soon as the lock has lapsed, also between its retries.

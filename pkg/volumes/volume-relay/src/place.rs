@@ -11,7 +11,11 @@ use offsite::{RecoveryKey, VolumeFolder};
 use tokio::runtime::Handle;
 use volume_api::files::{FileAction, FileError, FileReply, FileRequest, FileResult, RepositoryName, is_id};
 use volume_api::keys::{self, Password};
+use volume_api::room::{BACKUPS_FULL, NO_SPACE};
 use volume_copy::{RepositoryFiles, VolumeRepository, directory_request};
+
+/// Parts of the errors with which disks and S3 servers say that they are full, in lower case and without spaces.
+const FULL: [&str; 5] = ["nospaceleft", "quotaexceeded", "storagefull", "insufficientstorage", "storagecap"];
 
 #[derive(Clone)]
 pub enum BackupPlace {
@@ -19,10 +23,39 @@ pub enum BackupPlace {
     Directory(PathBuf),
 }
 
+fn says_full(message: &str) -> bool {
+    let squeezed = message.to_lowercase().replace([' ', '_'], "");
+    FULL.iter().any(|part| squeezed.contains(part))
+}
+
+/// Workers know a lack of room by the kernel's words, and the controller by the advice.
+fn no_room(message: &str) -> FileError {
+    let cause = if message.contains(NO_SPACE) { message.to_owned() } else { format!("{NO_SPACE}: {message}") };
+    FileError::Failed(format!("{cause}; {BACKUPS_FULL}"))
+}
+
 pub(crate) fn from_bucket(error: offsite::Error) -> FileError {
     match error {
         offsite::Error::NotFound(location) => FileError::NotFound(location),
+        offsite::Error::Bucket { location, why } | offsite::Error::Unavailable { location, why } if says_full(&why) => {
+            no_room(&format!("{location}: {why}"))
+        }
         other if other.is_temporary() => FileError::Unavailable(other.to_string()),
+        other => FileError::Failed(other.to_string()),
+    }
+}
+
+fn from_directory(error: FileError) -> FileError {
+    match error {
+        FileError::Failed(message) if says_full(&message) => no_room(&message),
+        other => other,
+    }
+}
+
+pub(crate) fn from_repository(error: volume_copy::Error) -> FileError {
+    match error {
+        volume_copy::Error::Files(error) => error,
+        volume_copy::Error::Pruning(_) => FileError::Unavailable(error.to_string()),
         other => FileError::Failed(other.to_string()),
     }
 }
@@ -79,7 +112,7 @@ impl BackupPlace {
                 Self::Directory(directory) => {
                     let directory = directory.join(repository.to_string());
                     let answering = spawn_blocking(move || directory_request(&directory, &request));
-                    answering.await.map_err(|error| self.failed(&error))?
+                    answering.await.map_err(|error| self.failed(&error))?.map_err(from_directory)
                 }
             }
         })
@@ -192,5 +225,25 @@ impl RepositoryFiles for BlockingPlace {
         let (answer, reply) = std::sync::mpsc::sync_channel(1);
         self.1.spawn(async move { answer.send(place.request(request).await) });
         reply.recv().map_err(|_| self.0.failed(&"the request was cancelled"))?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_bucket_is_not_called_busy() {
+        for (why, is_full) in [
+            ("XMinioStorageFull: Storage backend has reached its minimum free drive threshold.", true),
+            ("InternalError: write /data/.minio.sys/tmp/1: no space left on device", true),
+            ("QuotaExceeded: ", true),
+            ("507 Insufficient Storage", true),
+            ("SlowDown: Please reduce your request rate.", false),
+        ] {
+            let error = offsite::Error::Unavailable { location: "s3://b/f".into(), why: why.into() };
+            let said = from_bucket(error).to_string();
+            assert_eq!([NO_SPACE, BACKUPS_FULL, "busy"].map(|it| said.contains(it)), [is_full, is_full, !is_full]);
+        }
     }
 }

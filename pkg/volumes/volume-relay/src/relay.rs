@@ -5,14 +5,17 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use client::ObjectKey;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
-use volume_api::catalogue::{BackupListing, BackupReader};
+use volume_api::backup_objects::PackedObjects;
+use volume_api::catalogue::{BackupListing, BackupReader, KeyedRepository, RepositoryUpkeep};
 use volume_api::files::{FileError, FileReply, FileRequest, FileResult};
 use volume_api::job::{
     CopyLimits, FileRoute, Job, JobDispatch, JobError, JobOutcome, JobTransport, Progress, RUNNING_HOOKS, Task,
 };
 use volume_api::job_thread;
+use volume_api::retention::Retention;
 use volume_api::room::NO_SPACE;
 use volume_api::timelines::TimelineLabel;
 use volume_api::wire::JobMessage;
@@ -105,6 +108,43 @@ impl BackupReader for VolumeRelay {
     }
 }
 
+#[async_trait]
+impl RepositoryUpkeep for VolumeRelay {
+    async fn save_objects(&self, repository: KeyedRepository, objects: PackedObjects) -> Result<String, JobError> {
+        let shelf = self.writable_shelf().await?;
+        on_job_thread(async move { shelf.save_objects(&repository, &objects).await.map_err(failed) }).await
+    }
+
+    async fn find_objects(
+        &self,
+        repository: KeyedRepository,
+        recorded: Option<String>,
+    ) -> Result<Option<String>, JobError> {
+        let shelf = self.writable_shelf().await?;
+        on_job_thread(async move { shelf.find_objects(&repository, recorded).await.map_err(failed) }).await
+    }
+
+    async fn mark_objects_changed(&self, repository: KeyedRepository, id: String) -> Result<(), JobError> {
+        let shelf = self.writable_shelf().await?;
+        on_job_thread(async move { shelf.mark_objects_changed(&repository, &id).await.map_err(failed) }).await
+    }
+
+    async fn sweep_objects(&self, repository: KeyedRepository, recorded: Option<String>) -> Result<(), JobError> {
+        let shelf = self.writable_shelf().await?;
+        on_job_thread(async move { shelf.sweep_objects(&repository, recorded.as_deref()).await.map_err(failed) }).await
+    }
+
+    async fn free_room(
+        &self,
+        repository: KeyedRepository,
+        retention: Retention,
+        last: Timestamp,
+    ) -> Result<u64, JobError> {
+        let shelf = self.writable_shelf().await?;
+        on_job_thread(async move { shelf.free_room(&repository, retention, last).await.map_err(failed) }).await
+    }
+}
+
 impl VolumeRelay {
     /// Nobody else may use the bucket's client, because its connections belong to the runtime that opened them.
     pub fn new(dial: DialKubelet, place: BackupPlace, limits: CopyLimits, host: Arc<dyn RelayHost>) -> Self {
@@ -113,6 +153,10 @@ impl VolumeRelay {
 
     fn shelf(&self) -> BackupShelf {
         BackupShelf { place: self.place.clone(), timeline: self.host.timeline() }
+    }
+
+    async fn writable_shelf(&self) -> Result<BackupShelf, JobError> {
+        self.host.check_place(&self.place, true).await.map(|()| self.shelf())
     }
 
     async fn turn_on(&self, node: &str) -> OwnedMutexGuard<()> {

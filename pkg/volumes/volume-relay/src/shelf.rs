@@ -55,7 +55,11 @@ impl BackupShelf {
         })
     }
 
-    async fn copies(&self, name: &RepositoryName, secret: &Secret) -> Result<StoredCopies, volume_copy::Error> {
+    pub(crate) async fn copies(
+        &self,
+        name: &RepositoryName,
+        secret: &Secret,
+    ) -> Result<StoredCopies, volume_copy::Error> {
         let password = keys::password(secret, name)?;
         Ok(self.place.in_repository(name, password, |repository| repository.copies()).await?.unwrap_or_default())
     }

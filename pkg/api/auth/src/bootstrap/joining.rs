@@ -87,8 +87,8 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
             ("create,get,list,update", "", "persistentvolumes,persistentvolumeclaims", ""),
             // Nodes report their directories.
             ("create", "", "nodes/proxy", ""),
-            ("list", "", "nodes,pods", ""),
-            ("list", "apps", "deployments,statefulsets", ""),
+            // Each backup has the objects of its namespace.
+            ("list", "*", "*", ""),
             ("create,patch", "apiextensions.k8s.io", "customresourcedefinitions", "volumeoperations.coracle.io"),
             ("create,delete,get,list,update", "coracle.io", "volumeoperations,volumeoperations/status", ""),
             ("patch", "", "persistentvolumeclaims/status,pods/status", ""),

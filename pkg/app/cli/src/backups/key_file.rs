@@ -32,7 +32,14 @@ impl KeyFile {
                 "{} belongs to another user; {OTHER_NAME}, or chown it",
                 path.display()
             );
-            RecoveryFile::read(&path).with_context(|| format!("{} exists; {OTHER_NAME}", path.display()))?
+            let file = RecoveryFile::read(&path).with_context(|| format!("{} exists; {OTHER_NAME}", path.display()))?;
+            let is_foreign = file.has_plain_text && file.settings.is_empty();
+            ensure!(
+                !is_foreign,
+                "{} has other text besides a key, and would be rewritten; {OTHER_NAME}",
+                path.display()
+            );
+            file
         };
         Ok(Self { path, contents, is_new })
     }

@@ -62,13 +62,19 @@ pub async fn run(server: &ServerSnapshots, options: BackupListOptions) -> anyhow
     versions.map_or(Ok(()), |list| list.outcome)
 }
 
+/// Whether the snapshot is on the `server` or in the `bucket`, and its name in the table.
+pub fn place_and_name(listed: &str) -> (&'static str, &str) {
+    let (place, name) = listed.rsplit_once('/').map_or(("server", listed), |(_, inside)| ("bucket", inside));
+    (place, offsite::without_ending(name))
+}
+
 /// A snapshot and its upload share a row.
 fn rows(mut all: Vec<ListedSnapshot>) -> Vec<SnapshotRow> {
     all.sort_by_key(|listed| listed.header.created);
     let mut rows: Vec<SnapshotRow> = Vec::new();
     for ListedSnapshot { name, size, header, problem } in all {
-        let (place, name) = name.rsplit_once('/').map_or(("server", &*name), |(_, inside)| ("bucket", inside));
-        let name = offsite::without_ending(name).to_owned();
+        let (place, name) = place_and_name(&name);
+        let name = name.to_owned();
         let time = format_time(header.created);
         match rows.iter_mut().rfind(|row| row.name == name && row.problem == problem) {
             Some(row) => row.places.push(place),

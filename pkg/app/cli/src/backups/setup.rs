@@ -4,27 +4,33 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use admin_api::paths::{CONFIG_PATH, SERVERS_PATH};
+use admin_api::paths::{CONFIG_PATH, SERVERS_PATH, STORE_PATH};
 use admin_api::servers::ServerList;
+use admin_api::store::{StoreMember, StoreReport};
 use anyhow::{Context as _, anyhow, ensure};
 use apimachinery::text::read_settings;
+use backup_coverage::{BucketEndpoint, InnerBucket};
 use config::backups::{BackupNowOptions, SetupOptions};
 use config::bucket_choice::{self, ACCESS_KEY, SECRET_KEY, SESSION_TOKEN};
 use config::cluster_wide::RULES;
 use config::joining::AdminOptions;
 use config::offsite::BucketOptions;
 use config::recovery_file::{self, AUTHORITY, RecoveryFile, RecoverySettings, SECRETS_KEYS, bucket_url};
+use jiff::Timestamp;
 use join::protocol::ClusterInfoResponse;
+use offsite::MoveNote;
 use recovery::plan::objects::shell_word;
 
 use super::key_file::KeyFile;
 use super::now;
 use crate::local_server::LocalServer;
 use crate::local_service::LocalService;
+use crate::output::printable;
 use crate::snapshot::source::{name_in, require_bucket};
 use crate::{admin, question, saved_settings, shared_settings};
 
 const TRIAL_LIMIT: Duration = Duration::from_secs(60);
+const NOTE_LIMIT: Duration = Duration::from_secs(20);
 /// Parts of the errors of S3 servers, with advice.
 const HINTS: [(&[&str], &str); 6] = [
     (&["NoSuchBucket"], "Create the bucket first"),
@@ -36,13 +42,17 @@ const HINTS: [(&[&str], &str); 6] = [
 ];
 
 pub async fn run(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<()> {
-    let SetupPlan { mut file, present, wanted } = plan(admin, options).await.context("nothing was changed")?;
+    let SetupPlan { mut file, present, wanted, earlier, inner_bucket } =
+        plan(admin, options).await.context("nothing was changed")?;
     file.save_key().context("nothing was changed")?;
 
     let again = "the setup is not complete, and the same command goes on from here";
     let change = bucket_choice::change(&present, &wanted, &file.recipient(&present));
     if !change.values.is_empty() {
         shared_settings::change(admin, change).await.context(again)?;
+    }
+    if let Some(earlier) = earlier {
+        leave_move_note(admin, &earlier, &wanted).await;
     }
     file.save_settings(wanted).context(again)?;
     warn_of_changes(&file, &present);
@@ -55,10 +65,14 @@ pub async fn run(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result
 
     let name = shell_word(&options.recovery_key.to_string_lossy());
     println!("\nBackups are on. The recovery file is {}.", file.path.display());
-    println!("Keep a copy away from the cluster, and keep it secret: a recovery needs this file and nothing else.");
+    let needs = if inner_bucket.is_some() { "and the bucket" } else { "and nothing else" };
+    println!("Keep a copy away from the cluster, and keep it secret: a recovery needs this file {needs}.");
     println!("  To test the backups:         coracle backup test {name}");
     println!("  Before a risky upgrade:      coracle backup now");
     println!("  To recover a blank machine:  coracle recover {name}");
+    if let Some(inner_bucket) = inner_bucket {
+        eprintln!("warning: {}. {}", printable(&inner_bucket.to_string()), InnerBucket::REMEDY);
+    }
     taken.volumes
 }
 
@@ -68,6 +82,9 @@ struct SetupPlan {
     present: RecoverySettings,
     /// The contents of the recovery file.
     wanted: RecoverySettings,
+    /// The bucket that the backups leave.
+    earlier: Option<RecoverySettings>,
+    inner_bucket: Option<InnerBucket>,
 }
 
 async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<SetupPlan> {
@@ -89,6 +106,12 @@ async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<Se
     let mut wanted = bucket_choice::choose(options, &known, &variable)?;
     file.check_owner(&present, &wanted)?;
 
+    // After an interrupted setup, only the file still names the earlier bucket.
+    let is_left =
+        |settings: &&RecoverySettings| bucket_url(settings).is_some_and(|url| Some(url) != bucket_url(&wanted));
+    let earlier = [&known, &file.contents.settings].into_iter().find(is_left).cloned();
+    let server_name = server.as_ref().map(|server| server.name.clone());
+
     if let Some(path) = &options.ca_file {
         let text = read_text(path)?;
         ensure!(text.contains("BEGIN CERTIFICATE"), "--ca-file: {} has no certificate in PEM format", path.display());
@@ -102,9 +125,49 @@ async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<Se
 
     let url = bucket_url(&wanted).unwrap_or_default();
     let trial = try_bucket(admin, &wanted, bucket_url(&present).as_ref() == Some(&url));
-    tokio::time::timeout(TRIAL_LIMIT, trial).await.map_err(|_| anyhow!("{url} does not answer"))??;
+    let tried =
+        tokio::time::timeout(TRIAL_LIMIT, trial).await.unwrap_or_else(|_| Err(anyhow!("{url} does not answer")));
+    let inner_bucket = locate(admin, &present, &wanted, server_name.as_deref()).await;
+    match &inner_bucket {
+        // The name of a Service does not even resolve on a server.
+        Ok(Some(inner)) if !inner.is_loopback() => tried.with_context(|| printable(&inner.to_string()))?,
+        _ => tried?,
+    }
     println!("The bucket {url} takes backups.");
-    Ok(SetupPlan { file, present, wanted })
+    Ok(SetupPlan { file, present, wanted, earlier, inner_bucket: inner_bucket? })
+}
+
+async fn locate(
+    admin: &AdminOptions,
+    present: &RecoverySettings,
+    wanted: &RecoverySettings,
+    server: Option<&str>,
+) -> anyhow::Result<Option<InnerBucket>> {
+    let bucket = require_bucket(&BucketOptions::of(wanted)?)?;
+    let Some(endpoint) = BucketEndpoint::resolve(bucket.url(), server).await else { return Ok(None) };
+    let vip = present.get("vip").and_then(|text| text.parse().ok());
+    Ok(InnerBucket::read(&admin::connect(admin).await?, endpoint, vip).await?)
+}
+
+/// A dead bucket is a common reason for a move, so a failure here is only a warning.
+async fn leave_move_note(admin: &AdminOptions, earlier: &RecoverySettings, wanted: &RecoverySettings) {
+    let writing = async {
+        let bucket = require_bucket(&BucketOptions::of(earlier)?)?.impatient();
+        let own = own_clusters(admin).await?;
+        // Two clusters may share a key, and so the file may have named the folder of the other one.
+        if bucket.survey().await?.timelines.current().iter().any(|timeline| !own.contains(&timeline.id.0)) {
+            return Ok(());
+        }
+
+        let store: StoreReport = admin::get(admin, STORE_PATH).await?;
+        let revisions = store.members.iter().filter_map(StoreMember::statistics).map(|own| own.revision);
+        let to = bucket_url(wanted).unwrap_or_default();
+        let note = MoveNote { to, time: Timestamp::now(), revision: revisions.max().context("no server answers")? };
+        anyhow::Ok(bucket.leave_move_note(&note).await?)
+    };
+    if let Err(error) = tokio::time::timeout(NOTE_LIMIT, writing).await.unwrap_or_else(|late| Err(late.into())) {
+        eprintln!("warning: cannot leave a note of the move in {}: {error:#}", bucket_url(earlier).unwrap_or_default());
+    }
 }
 
 /// Only a server has the values of secrets and files. Elsewhere they are descriptions.
@@ -162,10 +225,9 @@ async fn try_bucket(admin: &AdminOptions, settings: &RecoverySettings, is_in_use
     };
 
     let timelines = bucket.survey().await.map_err(explain)?.timelines;
-    let own = admin::get::<ClusterInfoResponse>(admin, CONFIG_PATH).await?.timeline;
-    let is_own = |id: u64| own.cluster == Some(id) || own.earlier.contains(&id);
+    let own = own_clusters(admin).await?;
     ensure!(
-        is_in_use || timelines.current().iter().all(|timeline| is_own(timeline.id.0)),
+        is_in_use || timelines.current().iter().all(|timeline| own.contains(&timeline.id.0)),
         "{} has the backups of another cluster. Choose another folder, or bring that cluster back with \
          `coracle recover FILE` and its recovery file",
         bucket.location("")
@@ -175,6 +237,12 @@ async fn try_bucket(admin: &AdminOptions, settings: &RecoverySettings, is_in_use
         eprintln!("warning: these keys cannot delete, so old backups will stay: {error}");
     }
     Ok(())
+}
+
+/// The ID of the cluster, and those that it had before its restores.
+pub(super) async fn own_clusters(admin: &AdminOptions) -> anyhow::Result<Vec<u64>> {
+    let timeline = admin::get::<ClusterInfoResponse>(admin, CONFIG_PATH).await?.timeline;
+    Ok(timeline.cluster.into_iter().chain(timeline.earlier).collect())
 }
 
 fn warn_of_changes(file: &KeyFile, before: &RecoverySettings) {

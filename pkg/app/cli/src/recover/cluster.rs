@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
+use backup::keeper::snapshot_directory;
 use backup::restore::{self, cluster_in};
 use backup::timeline::ReplacedCluster;
 use backup::{Archive, rehearsal};
@@ -16,6 +17,7 @@ use k8s_openapi::api::core::v1::Node;
 use membership::reset::describe_aside;
 use recovery::effects::journal::RecoveryJournal;
 use recovery::effects::machines::{self, OtherServers};
+use recovery::facts::backups::{live_mismatches, mismatches_in_state};
 use recovery::facts::{states, volumes};
 use recovery::plan::data::id_at;
 use recovery::{RecoveryError, RunningCluster, effects};
@@ -26,6 +28,7 @@ use super::{report, service};
 use crate::coverage::{objects_in, report_workloads};
 use crate::local_service::LocalService;
 use crate::snapshot::source::SnapshotSource;
+use crate::snapshot::volume_drill::VolumeDrill;
 
 const AGAIN: &str = "the recovery is not complete, and the same command goes on from here";
 
@@ -78,7 +81,8 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     }
     print_fate(&others, old.is_some());
     print_rest(request, &server, &journal);
-    print!("{}", Coverage { covered: Vec::new(), ..Coverage::of(&objects) });
+    print_gaps(request, &found.archive, &keys, Coverage::of(&objects)).await;
+    report::name_mismatches(mismatches_in_state(&request.context, &found.archive, &plan.promised).await);
     report::print_refusals(&plan);
     if !request.confirm()? {
         return Ok(plan.check_refusals()?);
@@ -94,6 +98,16 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     found.replaces = ended_timelines(request, found.replaces.take(), replaced).await;
     journal.restored = replace_store(request, &server, &settings, found).context(AGAIN)?;
     complete(request, &server, journal).await.context(AGAIN)
+}
+
+async fn print_gaps(request: &RecoveryRequest, archive: &Archive, keys: &pki::SecretKeys, mut coverage: Coverage) {
+    let context = &request.context;
+    let volumes = VolumeDrill::of(|resource| export::objects_of(&archive.state, keys.clone(), resource));
+    match volumes.later_backups(&archive.header, &context.backup_place(), context.key.as_ref()).await {
+        Ok(gaps) => coverage.gaps.extend(gaps),
+        Err(error) => eprintln!("warning: cannot look for backups of PVCs that this state lacks: {error:#}"),
+    }
+    print!("{}", Coverage { covered: Vec::new(), ..coverage });
 }
 
 /// An old store has only the time at which it was set aside. Its timeline may have parted from the present one long before.
@@ -132,7 +146,7 @@ fn replace_store(
     if request.options.rehearsal {
         rehearsal::mark(data_dir)?;
     }
-    server.add_settings(settings)?;
+    server.add_settings(&server.drop_in(), settings)?;
     succession::restored::forget(data_dir)?;
 
     let restored = restore::restore((&path, archive), replaces, data_dir, SystemClock.wall().as_secs(), &mut drop)?;
@@ -189,6 +203,12 @@ async fn missing_settings(
     let recorded = server::recorded_in(&archive.state, request.context.secret_keys(archive)?)?.values(&RULES);
     if let Some(file) = &request.options.secrets_encryption_key_file {
         wanted.insert("secrets-encryption-key-file".to_owned(), std::path::absolute(file)?.display().to_string());
+    }
+
+    let directory = &request.context.snapshots;
+    let is_chosen = *directory != snapshot_directory(request.data_dir(), None);
+    if request.context.bucket.is_none() && is_chosen && server.lacks_directory(directory) {
+        wanted.insert("snapshot-dir".to_owned(), directory.display().to_string());
     }
 
     if let Some(bucket) = &request.context.bucket {
@@ -259,6 +279,8 @@ async fn complete(
 async fn finish(request: &RecoveryRequest, running: &RunningCluster, journal: RecoveryJournal) -> anyhow::Result<()> {
     report::until_interrupted(async {
         let stranded = report_workloads(&running.client, &journal.ran).await?;
+        let restored = volumes::restored_by(running, &journal.id).await?;
+        report::name_mismatches(live_mismatches(&request.context, running, &restored).await);
         journal.end(request.data_dir())?;
 
         let noun = if running.servers.rehearsal { "rehearsal" } else { "recovery" };

@@ -22,9 +22,12 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
         let request = RecoveryRequest::open(options)?;
         let options = &request.options;
         let running = request.connect().await;
-        if let Some(name) = &request.application {
+        if running.as_ref().is_err_and(is_permission_denied) {
+            bail!("permission denied: run this command as root, for example with sudo");
+        }
+        if let Some((name, others)) = request.applications.split_first() {
             let running = running.with_context(|| format!("{name} needs a running cluster"))?;
-            return running::application(&request, &running, name).await;
+            return running::application(&request, &running, name, others).await;
         }
         if let Some(name) = &options.namespace {
             let running = running.context("--namespace needs a running cluster")?;
@@ -65,4 +68,12 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
             running => cluster::restore(&request, running.ok()).await,
         }
     })
+}
+
+/// Such a user cannot tell whether the server runs, and must not be advised to replace its data.
+fn is_permission_denied(error: &anyhow::Error) -> bool {
+    let is_denied = |cause: &std::io::Error| cause.kind() == std::io::ErrorKind::PermissionDenied;
+    error
+        .chain()
+        .any(|cause| cause.downcast_ref().is_some_and(is_denied) || cause.to_string().contains("Permission denied"))
 }

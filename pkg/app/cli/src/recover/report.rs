@@ -8,12 +8,14 @@ use client::{Cached as _, Client};
 use jiff::Timestamp;
 use offsite::timelines::BackupTimeline;
 use recovery::facts::states::describe_time;
-use recovery::plan::changes::{ChangeHistory, ChangeKind};
-use recovery::plan::data::{DataPlan, DataWish};
-use recovery::plan::objects::NAMESPACE;
-use recovery::plan::promise::PromisedData;
+use recovery::plan::choice::{UndoOrigin, VersionRow};
+use recovery::plan::data::{DataPlan, DataTarget};
+use recovery::plan::history::{ChangeHistory, ChangeKind};
+use recovery::plan::mismatch::Mismatch;
+use recovery::plan::objects::{NAMESPACE, ObjectName, listed};
+use recovery::plan::promise::{PromisedData, writes_since};
 use recovery::plan::writes::ObjectAction;
-use recovery::{RecoveryError, RecoveryObserver, Undo, UndoOrigin};
+use recovery::{RecoveryError, RecoveryObserver, Undo};
 use volume_api::volume_operation::{DataSource, OperationStep, VolumeOperation};
 use volume_plan::Refusal;
 
@@ -65,39 +67,75 @@ fn print_end(operation: &VolumeOperation) {
     }
 }
 
-pub fn print_undo(undo: &Undo) {
-    let name = &undo.goal.application.name;
-    let subject = match name.kind.as_str() {
-        NAMESPACE => format!("The namespace {}", name.name),
-        _ => format!("In the namespace {}, {name}", name.namespace),
-    };
-    match &undo.origin {
-        UndoOrigin::State(state) => println!("{subject} returns from {state}."),
-        UndoOrigin::Change(change) => {
-            println!("{subject} returns from {}, just before this change ({change}).", describe_time(undo.goal.time))
-        }
-        UndoOrigin::Present | UndoOrigin::Recovered => {}
+/// Prints the list from which the user can choose with `command`.
+pub fn print_rows(rows: &[VersionRow], command: &str) {
+    if rows.is_empty() {
+        return;
     }
 
-    for (action, heading) in [
-        (ObjectAction::Create, "These objects are created:"),
-        (ObjectAction::SetBack, "These objects are set back:"),
-        (ObjectAction::Delete, "These objects came with a later revision, and are deleted:"),
-        (ObjectAction::Leave, "These objects have changed since, and stay:"),
-        (ObjectAction::Hold, "These workloads stop until their data is back:"),
+    let now = Timestamp::now();
+    let or_dash = |text: &String| if text.is_empty() { "-".to_owned() } else { text.clone() };
+    let cells = rows.iter().map(|row| {
+        let loss = row.data_time.map_or("no data".to_owned(), |time| writes_since(time, now));
+        [row.id.clone(), format(row.time), or_dash(&row.revisions), or_dash(&row.images), loss, row.note.clone()]
+    });
+    print_table(["VERSION", "TIME", "REVISION", "IMAGES", "LOSES", "NOTE"], cells);
+    println!("To choose a row: {} --version VERSION\n", printable(command));
+}
+
+fn print_origin(undo: &Undo) {
+    let application = &undo.goal.application;
+    let name = &application.name;
+    let subject = match name.kind.as_str() {
+        NAMESPACE => format!("The namespace {}", name.name),
+        _ => format!("In the namespace {}, {}", name.namespace, printable(&listed(application.names()))),
+    };
+    let state = describe_time(undo.goal.time);
+    match &undo.origin {
+        UndoOrigin::State(state) => println!("{subject} returns from {state}."),
+        UndoOrigin::Change(change) => println!("{subject} returns from {state}, just before this change ({change})."),
+        UndoOrigin::Backup(id, None) => println!("{subject} returns from {state}: the backup {id}."),
+        UndoOrigin::Backup(id, Some(change)) => {
+            println!("{subject} returns from {state}: the backup {id}, the last one before this change ({change}).")
+        }
+        UndoOrigin::Present | UndoOrigin::Recovered => return,
+    }
+
+    let version = application.describe_version();
+    if name.kind != NAMESPACE && !version.is_empty() {
+        println!("It will run {}.", printable(&version));
+    }
+}
+
+pub fn print_undo(undo: &Undo) {
+    print_origin(undo);
+    for (action, is_recreated, heading) in [
+        (ObjectAction::Create, None, "These objects are created:"),
+        (ObjectAction::SetBack, Some(false), "These objects are set back:"),
+        (
+            ObjectAction::SetBack,
+            Some(true),
+            "These objects are deleted and created again, because they cannot be changed:",
+        ),
+        (ObjectAction::Delete, None, "These objects came with a later revision, and are deleted:"),
+        (ObjectAction::Leave, None, "These objects have changed since, and stay:"),
+        (ObjectAction::Hold, None, "These workloads stop until their data is back:"),
         (
             ObjectAction::Stop,
+            None,
             "These later workloads use the PVCs, and stay stopped until you scale, resume or delete them:",
         ),
     ] {
-        let names = Vec::from_iter(undo.objects.objects(action).map(|it| printable(&import::describe(&it.body))));
+        let mut objects = Vec::from_iter(undo.objects.objects(action).map(|object| &object.body));
+        objects.retain(|it| is_recreated.is_none_or(|is| is == undo.objects.recreated.contains(&ObjectName::of(it))));
+        let names = Vec::from_iter(objects.into_iter().map(|object| printable(&import::describe(object))));
         if !names.is_empty() {
             println!("{heading}\n  {}", names.join("\n  "));
         }
     }
 
     print_promises(&undo.data.promised, false);
-    if undo.data.operations.iter().any(|planned| planned.operation.spec.replace && planned.target.is_none()) {
+    if undo.data.replaces_data() {
         println!("The data that is replaced is set aside, as another version.");
     }
     print_notes(undo);
@@ -116,8 +154,23 @@ pub fn print_notes(undo: &Undo) {
             "warning: {claim} shares a pod with a recovered PVC, and keeps its later data. To take both back, name their workload with --to TIME"
         );
     }
-    if let DataWish::Before(moment) = undo.goal.data {
+    if let DataTarget::Before(moment) = undo.goal.data {
         warn_of_exceptions(&undo.data.promised, Some(moment));
+    }
+    warn_of_mismatches(&undo.mismatches);
+}
+
+pub fn warn_of_mismatches(mismatches: &[Mismatch]) {
+    for mismatch in mismatches {
+        eprintln!("warning: {}", printable(&mismatch.to_string()));
+    }
+}
+
+/// After a loss, a failure of the comparison must not keep the data from returning.
+pub fn name_mismatches(found: Result<Vec<Mismatch>, RecoveryError>) {
+    match found {
+        Ok(mismatches) => warn_of_mismatches(&mismatches),
+        Err(error) => eprintln!("warning: cannot check whether the applications fit their data: {error}"),
     }
 }
 
@@ -160,7 +213,7 @@ pub fn print_refusals(plan: &DataPlan) {
 /// `flags` end each command.
 pub fn print_changes(history: &ChangeHistory, flags: &str) {
     let since = format(history.since.unwrap_or(history.reached.time));
-    let mut changes = history.open_changes();
+    let mut changes = history.undo_commands();
     let count = changes.len();
     if count == 0 {
         println!("No deletion or change since {since} is left to undo.");

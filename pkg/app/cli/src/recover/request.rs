@@ -9,7 +9,6 @@ use admin_api::servers::ServerList;
 use admin_api::snapshots::SnapshotList;
 use anyhow::{Context as _, bail, ensure};
 use backup::Archive;
-use backup::keeper::snapshot_directory;
 use backup::replay::MissingHistory;
 use backup_coverage::unfinished::CURRENT;
 use clap::error::ErrorKind;
@@ -21,7 +20,7 @@ use import::ClusterApi;
 use jiff::Timestamp;
 use offsite::timelines::TimelineId;
 use recovery::facts::states::{self, SavedState};
-use recovery::plan::objects::{ObjectName, shell_word};
+use recovery::plan::objects::{CLAIM, ObjectName, shell_word};
 use recovery::{RecoveryContext, RunningCluster};
 
 use super::report::TerminalObserver;
@@ -33,37 +32,36 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
 pub struct RecoveryRequest {
     pub options: RecoverOptions,
-    /// What the positional word names, unless that is a snapshot.
-    pub application: Option<ObjectName>,
+    /// The applications that the positional words name. It is empty for a snapshot.
+    pub applications: Vec<ObjectName>,
     pub context: RecoveryContext,
 }
 
-/// Takes the application out of the options, and checks the flags that depend on it.
-fn take_application(options: &mut RecoverOptions) -> Result<Option<ObjectName>, &'static str> {
+/// Takes the applications out of the options, and checks the flags that depend on them.
+fn take_applications(options: &mut RecoverOptions) -> Result<Vec<ObjectName>, &'static str> {
     let source = &mut options.source;
     if options.version.as_deref() == Some(CURRENT) {
         if source.file.is_some() || source.to.is_some() || options.into.is_some() || options.rehearsal {
             return Err("--version current takes only a namespace, as in: coracle recover -n shop --version current");
         }
-        return Ok(None);
+        return Ok(Vec::new());
     }
 
     let word = source.file.as_ref().filter(|path| !path.exists() || path.is_dir());
     let word = word.filter(|path| set_aside::find(&options.places.data_dir, path).is_none());
     let word = word.and_then(|path| path.to_str());
-    let application = word.and_then(|word| ObjectName::parse(options.namespace.as_deref(), word));
-    if application.is_some() {
+    let first = word.and_then(|word| ObjectName::parse(options.namespace.as_deref(), word));
+    if first.is_some() || !options.others.is_empty() {
         source.file = None;
-        if options.rehearsal {
-            return Err("--rehearsal takes the whole cluster; --into NAMESPACE tries one application");
+        let others = options.others.iter().map(|word| ObjectName::parse(options.namespace.as_deref(), word));
+        let mut applications = Vec::new();
+        for name in [first].into_iter().chain(others) {
+            let name = name
+                .ok_or("several names must all have the form KIND/NAME; the recovery file goes after --recovery-key")?;
+            applications.extend((!applications.contains(&name)).then_some(name));
         }
-        if source.to.is_some_and(|to| to.0.is_none()) {
-            return Err("an application needs no --to latest; leave it out, or give a time");
-        }
-        if source.to.is_some() && options.version.is_some() {
-            return Err("give either --to or --version");
-        }
-        return Ok(application);
+        check_flags_of_applications(options, &applications)?;
+        return Ok(applications);
     }
 
     if options.into.is_some() {
@@ -72,22 +70,40 @@ fn take_application(options: &mut RecoverOptions) -> Result<Option<ObjectName>, 
     if source.file.is_some() && (source.to.is_some() || source.line.is_some() || options.version.is_some()) {
         return Err("a snapshot cannot be used with --to or --version; an application has the form KIND/NAME");
     }
+    if options.namespace.is_some() && options.version.as_ref().is_some_and(|id| id.parse::<TimelineId>().is_err()) {
+        return if source.to.is_some() { Err("give either --to or --version") } else { Ok(Vec::new()) };
+    }
     if let Some(id) = &options.version {
         let wrong =
             "--version: not the ID of a cluster; for a PVC, run: coracle recover -n NAMESPACE pvc/NAME --version ID";
         source.line = Some(id.parse().map_err(|_| wrong)?);
     }
-    Ok(None)
+    Ok(Vec::new())
+}
+
+fn check_flags_of_applications(options: &RecoverOptions, names: &[ObjectName]) -> Result<(), &'static str> {
+    let to = options.source.to;
+    if options.rehearsal {
+        Err("--rehearsal takes the whole cluster; --into NAMESPACE tries one application")
+    } else if to.is_some_and(|to| to.0.is_none()) {
+        Err("an application needs no --to latest; leave it out, or give a time")
+    } else if to.is_some() && options.version.is_some() {
+        Err("give either --to or --version")
+    } else if options.version.is_some() && names.len() > 1 && names.iter().all(|name| name.kind == CLAIM) {
+        Err("a version belongs to one PVC; name the workload to take all its PVCs back, or give --to TIME")
+    } else {
+        Ok(())
+    }
 }
 
 impl RecoveryRequest {
     pub fn open(mut options: RecoverOptions) -> anyhow::Result<Self> {
-        let application = take_application(&mut options)
+        let applications = take_applications(&mut options)
             .unwrap_or_else(|why| clap::Error::raw(ErrorKind::ArgumentConflict, format!("{why}\n")).exit());
         options.source.bucket.is_read_only = true;
         options.places.data_dir = std::path::absolute(&options.places.data_dir).context("--data-dir")?;
         let context = RecoveryContext {
-            snapshots: snapshot_directory(&options.places.data_dir, options.places.snapshot_dir.as_deref()),
+            snapshots: service::snapshot_directory_of(&options)?,
             bucket: open_bucket(&options.source.bucket)?,
             key: options.source.recovery_key.as_deref().map(read_recovery_key).transpose()?,
             timeline: options.source.line,
@@ -96,7 +112,7 @@ impl RecoveryRequest {
             observer: Box::new(TerminalObserver),
         };
 
-        let request = Self { options, application, context };
+        let request = Self { options, applications, context };
         ensure!(request.time() <= Some(Timestamp::now()), "--to: that time has not come yet");
         Ok(request)
     }
@@ -116,11 +132,17 @@ impl RecoveryRequest {
         let parts = [
             source.file.as_ref().map(|file| file.display().to_string()),
             self.time().map(|time| format!("--to {time}")),
+            self.backup_of_namespace().map(|id| format!("--version {}", shell_word(id))),
             source.line.map(|timeline| {
                 format!("--{} {timeline}", if self.options.version.is_some() { "version" } else { "line" })
             }),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join(" ")
+    }
+
+    /// The ID of the backup to which a namespace goes back.
+    pub fn backup_of_namespace(&self) -> Option<&str> {
+        self.options.version.as_deref().filter(|_| self.options.source.line.is_none())
     }
 
     pub fn gives_up(&self) -> bool {

@@ -5,46 +5,56 @@ use backup_coverage::unfinished::way_out;
 use config::volumes::BackupPlaceOptions;
 use jiff::Timestamp;
 use offsite::timelines::TimelineId;
+use recovery::facts::backups::live_mismatches;
 use recovery::facts::states::SavedState;
 use recovery::facts::{history, objects, volumes};
-use recovery::plan::changes::{ChangeHistory, ChangeScope};
+use recovery::plan::choice::UndoOrigin;
 use recovery::plan::data::{DataPlan, id_at};
-use recovery::plan::objects::{CLAIM, ObjectName};
-use recovery::{RecoveryError, RunningCluster, Undo, UndoOrigin, UndoRequest, effects};
+use recovery::plan::history::{ChangeHistory, ChangeScope};
+use recovery::plan::objects::{ObjectName, listed};
+use recovery::{NamespaceSource, RecoveryError, RunningCluster, Undo, UndoRequest, effects};
 
 use super::report;
 use super::request::{RecoveryRequest, key_advice};
 use crate::coverage::report_workloads;
+use crate::output::printable;
 use crate::snapshot::source::{SnapshotSource, require_bucket};
 use crate::volume::versions::VersionList;
 
-pub async fn application(request: &RecoveryRequest, running: &RunningCluster, name: &ObjectName) -> anyhow::Result<()> {
+pub async fn application(
+    request: &RecoveryRequest,
+    running: &RunningCluster,
+    name: &ObjectName,
+    others: &[ObjectName],
+) -> anyhow::Result<()> {
     let mut wanted = UndoRequest {
+        others: others.to_vec(),
         moment: request.time(),
         version: request.options.version.clone(),
         into: request.options.into.clone().filter(|namespace| *namespace != name.namespace),
         ..UndoRequest::of(name.clone())
     };
     let command = wanted.command();
-    if wanted.moment.is_some() && name.kind != CLAIM {
+    if wanted.moment.is_some() && !wanted.is_only_data() {
         wanted.state = Some(named_state(request, &command).await?);
     }
 
-    let planned = Undo::of_application(&request.context, running, &wanted, None).await;
+    let planned = Undo::of_application(&request.context, running, &wanted).await;
     let undo = planned.map_err(|error| with_advice(request, error, &command))?;
+    report::print_rows(&undo.rows, &command);
     if !undo.has_work() && undo.data.refusals.is_empty() {
         return explain_no_work(request, running, &undo, &command).await;
     }
 
     report::print_undo(&undo);
-    if request.context.lacks_key() && name.kind != CLAIM && matches!(undo.origin, UndoOrigin::Change(_)) {
+    if request.context.lacks_key() && !wanted.is_only_data() && matches!(undo.origin, UndoOrigin::Change(_)) {
         eprintln!(
-            "warning: that state is a snapshot's, and may lack later changes. If you recover it now, you will need --to TIME \
-             to get them back. {}",
+            "warning: that state is of a snapshot or a backup, and may lack later changes. If you recover it now, you will \
+             need --to TIME to get them back. {}",
             key_advice(&command)
         );
     }
-    if name.kind == CLAIM && !undo.data.refusals.is_empty() {
+    if wanted.is_only_data() && !undo.data.refusals.is_empty() {
         print_versions(request, running, &undo).await?;
     }
     ask_and_undo(request, running, &undo).await
@@ -56,20 +66,24 @@ async fn explain_no_work(
     undo: &Undo,
     command: &str,
 ) -> anyhow::Result<()> {
-    let name = &undo.goal.application.name;
+    let application = &undo.goal.application;
+    let name = listed(application.names());
     report::print_notes(undo);
     match undo.origin {
-        _ if name.kind == CLAIM => println!("{name} keeps its data."),
+        _ if application.is_only_data() => println!("{name} keeps its data."),
         UndoOrigin::Recovered => {
-            println!("{name} has not changed since its recovery. --to TIME goes back to a point in time.")
+            println!("{name} has not changed since its recovery. --to TIME goes back to a point in time.");
+            return Ok(());
         }
         UndoOrigin::Present if request.context.lacks_key() => {
-            bail!("this machine's snapshots show no change of {name}. {}", key_advice(command));
+            bail!("this machine's snapshots and the backups show no recent change of {name}. {}", key_advice(command));
         }
         UndoOrigin::Present => println!("{name} has no recent change to undo. --to TIME goes back to a point in time."),
-        UndoOrigin::State(_) | UndoOrigin::Change(_) => println!("{name} is as it was in that state."),
+        UndoOrigin::State(_) | UndoOrigin::Change(_) | UndoOrigin::Backup(..) => {
+            println!("{name} is as it was in that state.")
+        }
     }
-    if matches!(undo.origin, UndoOrigin::Recovered) { Ok(()) } else { print_versions(request, running, undo).await }
+    print_versions(request, running, undo).await
 }
 
 async fn print_versions(request: &RecoveryRequest, running: &RunningCluster, undo: &Undo) -> anyhow::Result<()> {
@@ -88,10 +102,15 @@ pub async fn namespace(request: &RecoveryRequest, running: &RunningCluster, name
     let context = &request.context;
     let goal = request.goal();
     let command = format!("coracle recover -n {name} {goal}").trim_end().to_owned();
-    let names_a_state = request.time().is_some() || request.options.source.file.is_some();
-    let state = if names_a_state { Some(named_state(request, &command).await?) } else { None };
+    let source = match (request.backup_of_namespace(), request.time(), &request.options.source.file) {
+        (Some(id), ..) => NamespaceSource::Backup(id.to_owned()),
+        (_, Some(time), _) => NamespaceSource::Moment(named_state(request, &command).await?, time),
+        (_, _, Some(_)) => NamespaceSource::Snapshot(named_state(request, &command).await?),
+        (None, None, None) => NamespaceSource::Newest,
+    };
+    let names_a_state = !matches!(source, NamespaceSource::Newest);
 
-    let undo = match Undo::of_namespace(context, running, name, state, request.time(), &goal).await {
+    let undo = match Undo::of_namespace(context, running, name, source, &goal).await {
         Err(error @ RecoveryError::YoungNamespace(_)) => {
             return if undo_last_deletion(request, running, name).await? { Ok(()) } else { Err(error.into()) };
         }
@@ -130,13 +149,13 @@ async fn undo_last_deletion(
     let Some(deleted) = history.as_ref().and_then(ChangeHistory::last_deletion) else { return Ok(false) };
 
     let wanted = UndoRequest::of(deleted.before.name.clone());
-    let undo = Undo::of_application(&request.context, running, &wanted, history).await?;
+    let undo = Undo::of_application(&request.context, running, &wanted).await?;
     report::print_undo(&undo);
     ask_and_undo(request, running, &undo).await.map(|()| true)
 }
 
 async fn ask_and_undo(request: &RecoveryRequest, running: &RunningCluster, undo: &Undo) -> anyhow::Result<()> {
-    undo.data.check_refusals().context("nothing was changed")?;
+    undo.check().context("nothing was changed")?;
     if !request.confirm()? {
         return Ok(());
     }
@@ -144,10 +163,15 @@ async fn ask_and_undo(request: &RecoveryRequest, running: &RunningCluster, undo:
     report::until_interrupted(async {
         let outcome = undo.run(&request.context, running).await;
         let way_out = way_out(Some(undo.goal.application.namespace()));
-        outcome
+        let way_back = outcome
             .context(format!("the recovery is not complete (the same command goes on, and `{way_out}` gives it up)"))?;
         println!("The recovery is complete.");
-        report_workloads(&running.client, &undo.ran).await.map(drop)
+        if let Some(command) = way_back {
+            println!("To take this back: {}", printable(&command));
+        }
+        report_workloads(&running.client, &undo.ran).await?;
+        report::warn_of_mismatches(&undo.mismatches);
+        Ok(())
     })
     .await
 }
@@ -172,7 +196,7 @@ async fn list_changes(
     command: &str,
 ) -> Option<ChangeHistory> {
     let context = &request.context;
-    let read = history::read(context, running, scope, history::RECENT);
+    let read = history::read_for_list(context, running, scope);
     let history = read.await.inspect_err(|error| eprintln!("warning: cannot list the recent changes: {error}")).ok()?;
 
     report::print_changes(&history, &request.key_flag());
@@ -194,11 +218,14 @@ pub async fn fill(request: &RecoveryRequest, running: &RunningCluster) -> anyhow
         list_changes(request, running, ChangeScope::Cluster, "coracle recover").await;
     }
     if request.options.dry_run {
+        report::name_mismatches(live_mismatches(&request.context, running, &plan.promised).await);
         return Ok(());
     }
     report::until_interrupted(async {
         let users = objects::users_of(&request.context, &running.api, &plan.refilled()).await?;
-        report_workloads(&running.client, &users).await.map(drop)
+        report_workloads(&running.client, &users).await?;
+        report::name_mismatches(live_mismatches(&request.context, running, &plan.promised).await);
+        Ok(())
     })
     .await
 }

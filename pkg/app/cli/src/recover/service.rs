@@ -1,18 +1,16 @@
 //! This machine's server: how a recovery finds it, completes its settings and starts it.
 
-use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use backup::disk::SnapshotDisk;
+use backup::keeper::snapshot_directory;
 use backup::{mounted, rehearsal};
-use component_base::durable;
-use config::config_file::drop_in_directory;
 use config::invocation::ServiceInvocation;
+use config::recover::RecoverOptions;
 use config::{files, unit};
 use recovery::RunningCluster;
 use recovery::effects::machines::OwnServer;
-use serde_json::{Value, json};
 
 use super::request::RecoveryRequest;
 use crate::local_service::LocalService;
@@ -36,6 +34,23 @@ pub fn is_spare(data_dir: &Path) -> anyhow::Result<bool> {
     Ok(directories.iter().all(|directory| is_blank(directory) || rehearsal::is_marked(directory)))
 }
 
+/// The directory with the snapshots, and without a bucket also with the backups of volumes.
+pub fn snapshot_directory_of(options: &RecoverOptions) -> anyhow::Result<PathBuf> {
+    let data_dir = &options.places.data_dir;
+    let file = options.source.file.as_deref().filter(|file| file.exists());
+    // A blank machine has no backups of volumes but those beside the snapshot.
+    let beside = file.and_then(Path::parent).filter(|parent| is_blank(data_dir) && parent.join("volumes").is_dir());
+    let beside = beside.map(|parent| Path::new(".").join(parent));
+    let chosen = options.places.snapshot_dir.clone().or(beside);
+    let directory = std::path::absolute(snapshot_directory(data_dir, chosen.as_deref())).context("--snapshot-dir")?;
+
+    // The plan would take the missing backups for none at all.
+    if !options.source.bucket.etcd_s3 && file.is_none() {
+        SnapshotDisk::new(&directory, data_dir).check()?;
+    }
+    Ok(directory)
+}
+
 impl LocalService {
     /// The service or the process that has the data directory, or else a server with this command's places.
     pub fn find(request: &RecoveryRequest) -> anyhow::Result<Self> {
@@ -52,7 +67,7 @@ impl LocalService {
         let paths = [
             ("config", places.config.as_ref()),
             ("data-dir", Some(&places.data_dir)),
-            ("snapshot-dir", places.snapshot_dir.as_ref()),
+            ("snapshot-dir", places.snapshot_dir.as_ref().filter(|_| request.context.bucket.is_some())),
             ("write-kubeconfig", Some(&places.kubeconfig)),
         ];
         let mut arguments = vec!["server".to_owned()];
@@ -82,34 +97,19 @@ impl LocalService {
         })
     }
 
+    /// Whether the server has to use the directory from now on, to find the backups of volumes and to go on with them.
+    pub fn lacks_directory(&self, directory: &Path) -> bool {
+        let configured = PathBuf::from(self.setting("snapshot-dir"));
+        let own = snapshot_directory(&self.data_dir(), self.is_given("snapshot-dir").then_some(&*configured));
+        own != directory && (is_blank(&self.data_dir()) || directory.join("volumes").is_dir())
+    }
+
     pub fn is_given(&self, key: &str) -> bool {
         self.settings.values.get(key).is_some_and(|value| value.is_given)
     }
 
     pub fn drop_in(&self) -> PathBuf {
-        drop_in_directory(Path::new(&self.setting("config"))).join(DROP_IN)
-    }
-
-    /// Keeps the keys that an earlier recovery has added.
-    pub fn add_settings(&self, added: &BTreeMap<String, String>) -> anyhow::Result<()> {
-        if added.is_empty() {
-            return Ok(());
-        }
-
-        let mut added = added.clone();
-        let config = PathBuf::from(self.setting("config"));
-        config::recovery_file::keep_files(&mut added, config.parent().unwrap_or(&config))?;
-
-        let file = self.drop_in();
-        let earlier = if file.exists() { fs::read_to_string(&file)? } else { String::new() };
-        let is_kept = |line: &&str| line.split_once(':').is_none_or(|(key, _)| !added.contains_key(key));
-        let mut lines: Vec<String> = earlier.lines().filter(is_kept).map(str::to_owned).collect();
-        for (key, text) in added {
-            lines.push(format!("{key}: {}", text.parse().map_or_else(|_| json!(text), Value::Bool)));
-        }
-
-        fs::create_dir_all(file.parent().unwrap_or(&file)).with_context(|| file.display().to_string())?;
-        Ok(durable::write_private(&file, (lines.join("\n") + "\n").as_bytes())?)
+        self.drop_in_named(DROP_IN)
     }
 
     /// Returns when the server is ready. Only on a machine that `was_blank` can it have had no flags that are unknown here.

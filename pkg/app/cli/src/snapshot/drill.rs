@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::pin::pin;
 
-use anyhow::{Context as _, bail};
-use backup_coverage::Coverage;
+use anyhow::{Context as _, anyhow, bail};
+use backup_coverage::{Coverage, InnerBucket};
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::task::spawn_blocking;
-use config::offsite::RestorePoint;
+use config::offsite::{RestorePoint, read_recovery_key};
 use config::snapshots::{DrillOptions, ListFormat};
 use host::service;
+use jiff::Timestamp;
 use offsite::moment::DamageReport;
 use offsite::timelines::TimelineId;
 use recovery::facts::states;
@@ -17,7 +18,9 @@ use serde::Serialize;
 use volume_relay::BackupPlace;
 
 use super::source::{self, SnapshotSource};
+use super::survival::{RecordedSettings, newest_in};
 use super::volume_drill::{DrilledVolume, VolumeDrill, check_whole, is_temporary};
+use crate::output::printable;
 use crate::restore::format_time;
 
 const UNFINISHED: &str = "the test could not finish";
@@ -25,7 +28,7 @@ const UNFINISHED: &str = "the test could not finish";
 /// The result of a drill. Numbers are zero, and texts null, if nothing could be restored.
 #[derive(Default, Serialize)]
 struct DrillReport {
-    /// Whether the same restore would succeed.
+    /// Whether the same restore would succeed, and the backups can be relied on.
     ok: bool,
     /// The last revision of the backed-up cluster that the result contains.
     revision: u64,
@@ -45,22 +48,45 @@ struct DrillReport {
     /// The bucket was busy or out of reach.
     #[serde(skip)]
     is_unfinished: bool,
+    /// Why this place would not bring back the present cluster, although a restore from it works.
+    #[serde(skip)]
+    doubts: Vec<String>,
+    #[serde(skip)]
+    is_restorable: bool,
 }
 
 /// `directory` has this machine's snapshots, which count only if no bucket is set.
 pub async fn run(options: DrillOptions, directory: &Path) -> anyhow::Result<()> {
     options.keep.as_deref().map(backup::drill::check_unused).transpose()?;
     let mut report = DrillReport::default();
-    let outcome = drill(&options, directory, &mut report).await;
-    report.ok = outcome.is_ok();
+    let mut outcome = drill(&options, directory, &mut report).await;
+    report.is_restorable = outcome.is_ok();
     report.is_unfinished = outcome.as_ref().is_err_and(is_temporary);
+    let doubts = std::mem::take(&mut report.doubts);
+    if report.is_restorable && !doubts.is_empty() && !names_a_state(&options) {
+        outcome = Err(anyhow!(printable(&doubts.join("; "))));
+    } else {
+        report.notes.extend(doubts);
+    }
+
+    report.ok = outcome.is_ok();
     if options.output == ListFormat::Json {
         report.problems.extend(outcome.as_ref().err().map(|error| format!("{error:#}")));
         println!("{}", serde_json::to_string_pretty(&report)?);
     } else {
         print(&report, options.keep.as_deref());
     }
-    outcome.context(if report.is_unfinished { UNFINISHED } else { "a restore would fail" })
+    outcome.context(match report {
+        DrillReport { is_restorable: true, .. } => "these backups would not bring back the present cluster",
+        DrillReport { is_unfinished: true, .. } => UNFINISHED,
+        _ => "a restore would fail",
+    })
+}
+
+/// Whoever names a snapshot, a time or a timeline asks only about that state, however old it is.
+fn names_a_state(options: &DrillOptions) -> bool {
+    let source = &options.source;
+    source.file.is_some() || source.line.is_some() || source.to.is_some_and(|to| to.0.is_some())
 }
 
 async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillReport) -> anyhow::Result<()> {
@@ -68,7 +94,11 @@ async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillRepor
     let mut findings = DamageReport::default();
     let place = super::volume_place::place(&wanted.bucket, directory.to_owned())?;
     let directory = (!wanted.bucket.etcd_s3).then_some(directory);
+    if let Some(directory) = directory.filter(|_| !names_a_state(options) && wanted.recovery_key.is_none()) {
+        wanted.file = Some(newest_in(directory)?);
+    }
     let mut found = source::read(&wanted, directory, &mut findings).await;
+    report.doubts.extend(source::move_note(&wanted, &found).await.map(|note| note.to_string()));
     let mut outcome = Ok(());
     // The restore would fail, but the administrator also needs to know how much is left.
     if let Some(&offsite::Error::Incomplete { last, .. }) = found.as_ref().err().and_then(|error| error.downcast_ref())
@@ -96,6 +126,15 @@ async fn restore_and_check(
     let described = states::describe_time(states::point_of(&archive).time);
     let now = SystemClock.wall().as_secs();
     let keys = pki::KeySet::secret_keys_in(&archive.files, options.secrets_encryption_key_file.as_deref())?;
+    let settings = RecordedSettings::of(&archive, &keys);
+    if let Some(bucket) = source::open_bucket(&options.source.bucket)?
+        && let Some(inner) = settings.inner_bucket(&bucket, &archive, &keys).await
+    {
+        let list = if inner.is_loopback() { &mut report.notes } else { &mut report.doubts };
+        list.push(format!("{inner}. {}", InnerBucket::REMEDY.trim_end_matches('.')));
+    }
+    let state_time = states::point_of(&archive).time;
+
     // The scratch directory has the cluster's keys, so a signal waits until it is removed.
     let mut signal = pin!(service::wait_for_signal());
     if futures::poll!(&mut signal).is_ready() {
@@ -130,15 +169,43 @@ async fn restore_and_check(
         );
     }
 
+    let mut later_backups = Vec::new();
     if !options.skip_volumes {
-        let run = volumes.run(&header, &place, &options.source, &mut report.volumes, &mut report.notes);
+        let key = options.source.recovery_key.as_deref().map(read_recovery_key).transpose()?;
+        let reading = async {
+            let run = volumes.run(&header, &place, key.as_ref(), &mut report.volumes, &mut report.notes);
+            workloads.set_backups(run.await?);
+            match volumes.later_backups(&header, &place, key.as_ref()).await {
+                Ok(gaps) => later_backups = gaps,
+                Err(error) => {
+                    report.notes.push(format!("cannot look for backups of PVCs that this state lacks: {error:#}"))
+                }
+            }
+            anyhow::Ok(())
+        };
         tokio::select! {
-            backed_up = run => workloads.set_backups(backed_up?),
+            outcome = reading => outcome?,
             _ = signal => bail!("cancelled"),
         }
     }
     report.coverage = Coverage::of(&workloads);
+    report.coverage.gaps.extend(later_backups);
+    if !names_a_state(options) {
+        report.doubts.extend(overdue(&settings, state_time, &report.volumes));
+    }
     check_whole(&report.volumes)
+}
+
+/// If the objects are overdue, so is everything else.
+fn overdue(settings: &RecordedSettings, state_time: Timestamp, volumes: &[DrilledVolume]) -> Vec<String> {
+    let now = Timestamp::now();
+    if let Some(text) = settings.overdue("the newest backup", state_time, now) {
+        return vec![format!("{text}: the backups are overdue. They have stopped, or go to another place by now")];
+    }
+    let scheduled = volumes.iter().filter_map(DrilledVolume::newest_scheduled);
+    let late =
+        scheduled.filter_map(|(claim, time)| settings.overdue(&format!("the newest backup of {claim}"), time, now));
+    late.map(|text| format!("{text}: it is overdue, and `coracle status` says why")).collect()
 }
 
 fn print(report: &DrillReport, kept: Option<&Path>) {
@@ -152,6 +219,8 @@ fn print(report: &DrillReport, kept: Option<&Path>) {
         if report.volumes.is_empty() {
             println!("This concerns only the objects: no backup of a volume was read.");
         }
+    } else if report.is_restorable {
+        println!("The test failed, although it could restore {result}.");
     } else if report.is_unfinished {
         println!("So far, the test has read {result}.");
     } else {

@@ -10,7 +10,7 @@ use component_base::proxy::ProxySettings;
 use config::offsite::{BucketOptions, RestorePoint, SourceOptions};
 use indicatif::ProgressBar;
 use offsite::moment::{self, DamageReport, FetchedArchive, RestoreTarget};
-use offsite::{Bucket, RecoveryKey, without_ending};
+use offsite::{Bucket, MoveNote, RecoveryKey, without_ending};
 
 const NO_BUCKET: &str =
     "no bucket is set: give the recovery file of `coracle backup setup`, or --etcd-s3 and its flags";
@@ -51,7 +51,19 @@ pub async fn read_and_warn(source: &SourceOptions, directory: &Path) -> anyhow::
     let outcome = read(source, Some(directory), &mut findings).await;
     findings.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
     findings.notes.iter().for_each(|note| eprintln!("note: {note}"));
+    if let Some(note) = move_note(source, &outcome).await {
+        eprintln!("warning: {note}");
+    }
     outcome
+}
+
+/// The note in the bucket from which a state was to be read. A bucket that has just failed is not asked again.
+pub async fn move_note(source: &SourceOptions, outcome: &anyhow::Result<SnapshotSource>) -> Option<MoveNote> {
+    let is_of_bucket = match outcome {
+        Ok(found) => found.path.to_string_lossy().starts_with("s3://"),
+        Err(error) => error.downcast_ref().is_some_and(|error: &offsite::Error| !error.is_temporary()),
+    };
+    open_bucket(&source.bucket).ok()?.filter(|_| is_of_bucket)?.move_note().await.ok()?
 }
 
 /// Without the `directory` of local snapshots, a plain name means the bucket's snapshot.
@@ -96,6 +108,9 @@ async fn read_moment(source: &SourceOptions, findings: &mut DamageReport) -> any
 fn read_file(source: &SourceOptions, path: &Path) -> anyhow::Result<Archive> {
     if path.is_dir() {
         return Ok(backup::old_store::open(path)?);
+    }
+    if path.is_absolute() && matches!(path.try_exists(), Ok(false)) {
+        bail!("snapshot {}: No such file or directory; if it is on a disk, mount that", path.display());
     }
     let mut start = [0; 32];
     // A pipe can be read only once.

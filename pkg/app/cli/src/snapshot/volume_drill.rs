@@ -1,21 +1,27 @@
 //! The volumes' part of `coracle snapshot drill`: reads every byte of each volume's newest backup.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context as _, bail, ensure};
+use apimachinery::meta::ObjectExt as _;
 use backup::SnapshotHeader;
-use config::offsite::SourceOptions;
+use backup_coverage::CoverageGap;
+use client::ObjectKey;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
+use offsite::RecoveryKey;
 use serde::Serialize;
 use serde_json::Value;
-use volume_api::catalogue::BackupOrigin;
+use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::files::{FileError, RepositoryName};
 use volume_api::keys;
+use volume_api::record::BackupDescription;
 use volume_api::timelines::TimelineLabel;
 use volume_api::volume::LocalVolume;
 use volume_copy::{StoredCopy, VolumeRepository};
-use volume_relay::{BackupPlace, BackupShelf, ShelfContents};
+use volume_relay::{BackupPlace, BackupShelf, ShelfContents, ShelvedBackup};
 
 #[derive(Serialize)]
 pub struct DrilledVolume {
@@ -25,6 +31,16 @@ pub struct DrilledVolume {
     time: Option<String>,
     bytes: u64,
     problem: Option<String>,
+    /// The same instant, if the schedule should bring further backups.
+    #[serde(skip)]
+    scheduled: Option<Timestamp>,
+}
+
+impl DrilledVolume {
+    /// The PVC with the time of its newest backup, unless it gets no more of them on purpose.
+    pub fn newest_scheduled(&self) -> Option<(&str, Timestamp)> {
+        Some((&self.claim, self.scheduled?))
+    }
 }
 
 impl fmt::Display for DrilledVolume {
@@ -42,6 +58,7 @@ impl fmt::Display for DrilledVolume {
 /// What a restored cluster knows about its volumes.
 pub struct VolumeDrill {
     volumes: Vec<LocalVolume>,
+    claims: Vec<ObjectKey>,
     secret: Option<Secret>,
 }
 
@@ -57,6 +74,10 @@ impl VolumeDrill {
             |it: &Value| it["metadata"]["namespace"] == keys::NAMESPACE && it["metadata"]["name"] == keys::SECRET;
         Self {
             volumes: objects_of("persistentvolumes").into_iter().filter_map(local).collect(),
+            claims: objects_of("persistentvolumeclaims")
+                .iter()
+                .map(|it| ObjectKey::new(it.namespace(), it.name()))
+                .collect(),
             secret: objects_of("secrets")
                 .into_iter()
                 .find(is_key)
@@ -69,7 +90,7 @@ impl VolumeDrill {
         &self,
         header: &SnapshotHeader,
         place: &BackupPlace,
-        source: &SourceOptions,
+        key: Option<&RecoveryKey>,
         results: &mut Vec<DrilledVolume>,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<Vec<String>> {
@@ -83,17 +104,14 @@ impl VolumeDrill {
         let mut backed_up = Vec::from_iter(released.map(|volume| volume.name.clone()));
 
         names.retain(|name| bound.iter().any(|volume| volume.claim == name.claim));
-        let secret = if names.is_empty() { Secret::default() } else { self.passwords(place, source, notes).await? };
-        let shelf = BackupShelf {
-            place: place.clone(),
-            timeline: TimelineLabel::restored_from(header.cluster, &header.earlier),
-        };
+        let secret = if names.is_empty() { Secret::default() } else { self.passwords(place, key, notes).await? };
+        let shelf = shelf_of(header, place);
         let mut contents = shelf.contents(&names, &secret).await?;
         notes.append(&mut contents.warnings);
 
         for volume in bound {
             let checked = match newest_backup(volume, &contents, place) {
-                Ok(Some(copy)) => verify(place, &volume.repository(), &secret, copy).await.map(|()| copy),
+                Ok(Some(backup)) => self.verify(&shelf, &secret, backup).await.map(|()| &backup.copy),
                 Ok(None) if volume.record.is_excluded || volume.node.is_empty() => continue,
                 Ok(None) => {
                     notes.push(format!("the data of the PVC {} has no backup", volume.claim));
@@ -110,6 +128,11 @@ impl VolumeDrill {
                 volume: volume.name.clone(),
                 time: checked.as_ref().ok().map(|copy| apimachinery::time::format(copy.backup.time)),
                 bytes: checked.as_ref().map_or(0, |copy| copy.bytes),
+                scheduled: checked
+                    .as_ref()
+                    .ok()
+                    .filter(|_| volume.record.backup.is_expected)
+                    .map(|copy| copy.backup.time),
                 problem: checked.err().map(|error| format!("{error:#}")),
             });
         }
@@ -118,20 +141,59 @@ impl VolumeDrill {
         Ok(backed_up)
     }
 
+    /// Reads the data of a backup, and the objects that go with it. Those open only with the key of their own cluster.
+    async fn verify(&self, shelf: &BackupShelf, secret: &Secret, backup: &ShelvedBackup) -> anyhow::Result<()> {
+        let ShelvedBackup { repository, copy, origin } = backup;
+        let description = apimachinery::json::from_str::<BackupDescription>(&copy.description).ok();
+        let has_key = *origin == BackupOrigin::Own && self.secret.is_some();
+        if let Some(id) = description.and_then(|description| description.objects).filter(|_| has_key) {
+            shelf.objects(repository, &id, secret).await.context("its objects are damaged")?;
+        }
+        verify_data(&shelf.place, repository, secret, copy).await
+    }
+
+    /// Names each PVC that the state lacks, and that has a later backup.
+    pub async fn later_backups(
+        &self,
+        header: &SnapshotHeader,
+        place: &BackupPlace,
+        key: Option<&RecoveryKey>,
+    ) -> anyhow::Result<Vec<CoverageGap>> {
+        let mut names = place.repositories().await?;
+        names.retain(|name| !self.claims.contains(&name.claim));
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let secret = self.passwords(place, key, &mut Vec::new()).await?;
+        let listing = BackupListing::from(shelf_of(header, place).contents(&names, &secret).await?);
+        let later = listing.entries.iter().filter(|it| it.origin != BackupOrigin::Dropped);
+        let later = later.filter(|it| it.time.as_second() >= header.created.cast_signed());
+        // The backups of a PVC come oldest first.
+        let newest = BTreeMap::from_iter(later.map(|it| (&it.repository.claim, it)));
+        let gaps =
+            newest.into_iter().map(|(claim, it)| CoverageGap::of_later_backup(claim, it.time, it.description.is_last));
+        Ok(gaps.collect())
+    }
+
     async fn passwords(
         &self,
         place: &BackupPlace,
-        source: &SourceOptions,
+        key: Option<&RecoveryKey>,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<Secret> {
-        if let BackupPlace::Directory(_) = place {
+        let (BackupPlace::Bucket(_), Some(key)) = (place, key) else {
             return self.secret.clone().context("the snapshot is older than the key of the volumes");
-        }
+        };
 
-        let (secret, warnings) = place.unlock(self.secret.clone().unwrap_or_default(), &source.recovery_key()?).await?;
+        let (secret, warnings) = place.unlock(self.secret.clone().unwrap_or_default(), key).await?;
         notes.extend(warnings);
         Ok(secret)
     }
+}
+
+fn shelf_of(header: &SnapshotHeader, place: &BackupPlace) -> BackupShelf {
+    BackupShelf { place: place.clone(), timeline: TimelineLabel::restored_from(header.cluster, &header.earlier) }
 }
 
 /// Such an error says nothing about the backups.
@@ -159,7 +221,7 @@ fn newest_backup<'a>(
     volume: &LocalVolume,
     contents: &'a ShelfContents,
     place: &BackupPlace,
-) -> anyhow::Result<Option<&'a StoredCopy>> {
+) -> anyhow::Result<Option<&'a ShelvedBackup>> {
     let name = volume.repository();
     if let Some((_, why)) = contents.unreadable.iter().find(|(other, _)| *other == name) {
         bail!("{why}");
@@ -176,10 +238,15 @@ fn newest_backup<'a>(
         }
         ensure!(newest.is_some() || !state.is_expected, "the volume is without a backup");
     }
-    Ok(newest.map(|backup| &backup.copy))
+    Ok(newest)
 }
 
-async fn verify(place: &BackupPlace, name: &RepositoryName, secret: &Secret, copy: &StoredCopy) -> anyhow::Result<()> {
+async fn verify_data(
+    place: &BackupPlace,
+    name: &RepositoryName,
+    secret: &Secret,
+    copy: &StoredCopy,
+) -> anyhow::Result<()> {
     let style = ProgressStyle::with_template("{msg} {bar:32} {bytes}/{total_bytes}, {elapsed}")?;
     let bar = ProgressBar::new(copy.bytes).with_style(style).with_message(name.claim.to_string());
     let time = copy.backup.time;

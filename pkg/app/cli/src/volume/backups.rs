@@ -1,11 +1,11 @@
 //! The backups of volumes. The command reads them itself, because the cluster may have forgotten their claims.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use backup::keeper::snapshot_directory;
 use client::{Api, Client, ObjectKey, raw};
-use component_base::task::spawn_blocking;
 use config::offsite::read_recovery_key;
 use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
@@ -15,11 +15,11 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::PostParams;
 use offsite::RecoveryKey;
 use serde_json::json;
-use volume_api::catalogue::{BackupListing, BackupOrigin};
+use volume_api::catalogue::{BackupListing, BackupOrigin, KeyedRepository};
 use volume_api::files::RepositoryName;
 use volume_api::keys;
 use volume_api::timelines::{BackupLabel, TimelineLabel};
-use volume_copy::{LockMode, RepositoryLock};
+use volume_api::volume::LocalVolume;
 use volume_relay::{BackupPlace, BackupShelf, ShelvedBackup};
 
 use super::cluster::{VolumeCluster, explain};
@@ -47,6 +47,11 @@ fn state(backup: &ShelvedBackup) -> &'static str {
         BackupOrigin::Foreign => "other-cluster",
         BackupOrigin::Dropped => "other-line",
     }
+}
+
+/// The volume of a repository, if it gets further backups there.
+fn in_use<'a>(cluster: &'a VolumeCluster, name: &RepositoryName) -> Option<&'a LocalVolume> {
+    cluster.volume(&name.volume).filter(|it| it.is_bound() && it.claim == name.claim && !it.record.is_excluded)
 }
 
 fn table_row(backup: &ShelvedBackup) -> [String; 9] {
@@ -160,11 +165,37 @@ impl BackupCatalogue {
 
     /// Deletes the backup with this ID, or all of the volume.
     pub async fn delete(&self, cluster: &VolumeCluster, volume: &str, id: Option<&str>) -> anyhow::Result<()> {
-        ensure!(!self.is_rehearsal, "this machine is a rehearsal, so it deletes no backup");
         let names: Vec<RepositoryName> = self.repositories_of(volume)?.into_iter().cloned().collect();
-        let mut backups = self.shelf().contents(&names, &self.secret).await?.backups;
+        let mut backups = self.backups_in(&names).await?;
         backups.retain(|backup| id.is_none_or(|id| backup.copy.id == id));
+        if let Some(id) = id {
+            ensure!(backups.len() == 1, "the volume {volume} has no backup {id}; see `coracle volume backups`");
+            return self.delete_backups(cluster, &backups).await;
+        }
 
+        self.check_timelines(&backups).await?;
+        for name in &names {
+            ensure!(
+                in_use(cluster, name).is_none(),
+                "the PVC {} still has this volume, and gets further backups; --id deletes a single one",
+                name.claim
+            );
+            self.shelf().delete_all(&self.keyed(name)).await?;
+            println!("{} deleted", self.place.location(&name.to_string()));
+        }
+        Ok(())
+    }
+
+    pub async fn backups_in(&self, names: &[RepositoryName]) -> anyhow::Result<Vec<ShelvedBackup>> {
+        Ok(self.shelf().contents(names, &self.secret).await?.backups)
+    }
+
+    fn keyed(&self, name: &RepositoryName) -> KeyedRepository {
+        KeyedRepository { name: name.clone(), keys: self.secret.clone() }
+    }
+
+    async fn check_timelines(&self, backups: &[ShelvedBackup]) -> anyhow::Result<()> {
+        ensure!(!self.is_rehearsal, "this machine is a rehearsal, so it deletes no backup");
         let timelines = self.shelf().timelines().await?;
         if let Some(other) = backups.iter().find(|backup| !timelines.lets_person_delete(&backup.copy.backup)) {
             bail!(
@@ -172,48 +203,45 @@ impl BackupCatalogue {
                 other.copy.id
             );
         }
-
-        let in_use = |name: &RepositoryName| {
-            cluster.volume(&name.volume).filter(|it| it.is_bound() && it.claim == name.claim && !it.record.is_excluded)
-        };
-        let Some(id) = id else {
-            for name in &names {
-                let advice = "--id deletes a single one";
-                ensure!(
-                    in_use(name).is_none(),
-                    "the PVC {} still has this volume, and gets further backups; {advice}",
-                    name.claim
-                );
-                self.check_locks(name).await?;
-                self.place.delete(name).await?;
-                println!("{} deleted", self.place.location(&name.to_string()));
-            }
-            return Ok(());
-        };
-
-        let [ShelvedBackup { repository: name, copy, .. }] = &backups[..] else {
-            bail!("the volume {volume} has no backup {id}; see `coracle volume backups`");
-        };
-        let time = copy.backup.time;
-        let newest = in_use(name).and_then(|volume| volume.record.backup.last.as_ref());
-        ensure!(
-            newest.is_none_or(|it| it.time != time),
-            "this is the newest backup of {}; make another one first",
-            name.claim
-        );
-        self.check_locks(name).await?;
-        self.place.in_repository(name, keys::password(&self.secret, name)?, move |it| it.delete(time)).await?;
-        println!("The backup {id} of {} is deleted.", name.claim);
         Ok(())
     }
 
-    /// Fails while restic, a backup or a restore uses the repository.
-    async fn check_locks(&self, name: &RepositoryName) -> anyhow::Result<()> {
-        let files = self.place.blocking();
-        let password = keys::password(&self.secret, name)?;
-        let name = name.to_string();
-        let check = move || RepositoryLock::take(files, &name, &password, "command", LockMode::Write)?.make_exclusive();
-        Ok(spawn_blocking(check).await??)
+    /// Fails if one of these backups must stay.
+    pub async fn check_deletion(&self, cluster: &VolumeCluster, backups: &[ShelvedBackup]) -> anyhow::Result<()> {
+        self.check_timelines(backups).await?;
+        for ShelvedBackup { repository, copy, .. } in backups {
+            let newest = in_use(cluster, repository).and_then(|volume| volume.record.backup.last.as_ref());
+            ensure!(
+                newest.is_none_or(|it| it.time != copy.backup.time),
+                "{} is the newest backup of {}; make another one first, with `coracle backup now --expire`",
+                copy.id,
+                repository.claim
+            );
+        }
+        Ok(())
+    }
+
+    /// Deletes these backups, and frees their room.
+    pub async fn delete_backups(&self, cluster: &VolumeCluster, backups: &[ShelvedBackup]) -> anyhow::Result<()> {
+        self.check_deletion(cluster, backups).await?;
+        for name in backups.iter().map(|backup| &backup.repository).collect::<BTreeSet<_>>() {
+            let copies: Vec<_> = backups.iter().filter(|it| it.repository == *name).map(|it| it.copy.clone()).collect();
+            let recorded = cluster.volume(&name.volume).and_then(|volume| volume.record.objects.as_deref());
+            let freed = self.shelf().delete(&self.keyed(name), &copies, recorded).await?;
+            for copy in &copies {
+                println!("The backup {} of {} is deleted.", copy.id, name.claim);
+            }
+            match freed {
+                Ok(bytes) => println!("That has freed {}.", HumanBytes(bytes)),
+                Err(error) => eprintln!("warning: some of the room is not free yet: {error}"),
+            }
+
+            let left = self.shelf().contents(std::slice::from_ref(name), &self.secret).await?;
+            if cluster.volume(&name.volume).is_none() && left.backups.is_empty() && left.unreadable.is_empty() {
+                self.shelf().delete_all(&self.keyed(name)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the passwords that do not follow from the cluster's key to its Secret. Returns their number.

@@ -28,7 +28,8 @@ fn cell(state: &CopyState, now: Timestamp) -> String {
 /// An orphan has no volume.
 fn table_row(row: &VolumeRow, volume: Option<&LocalVolume>, now: Timestamp) -> [String; 6] {
     let record = volume.map(|volume| volume.record.clone()).unwrap_or_default();
-    let backup = if record.is_excluded { "opted out".to_owned() } else { cell(&record.backup, now) };
+    let exclusion = if record.holds_bucket { "holds the bucket" } else { "opted out" };
+    let backup = if record.is_excluded { exclusion.to_owned() } else { cell(&record.backup, now) };
     let state = match (&row.activity, row.state) {
         (Some(activity), "ready" | "busy") => activity.clone(),
         (_, state) => state.to_owned(),

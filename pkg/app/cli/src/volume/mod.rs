@@ -10,7 +10,7 @@ mod legacy;
 pub(crate) mod list;
 pub(crate) mod operations;
 mod progress;
-mod prune;
+pub(crate) mod prune;
 pub(crate) mod records;
 pub(crate) mod requests;
 mod restore;

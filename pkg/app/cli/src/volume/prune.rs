@@ -1,7 +1,5 @@
 //! `coracle volume prune`: deletes the directories that were set aside, and the data of volumes that no longer exist.
 
-use std::path::Path;
-
 use anyhow::ensure;
 use client::{Api, Cached as _, ObjectKey};
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -9,20 +7,20 @@ use kube::api::ListParams;
 use volume_api::inventory::{self, DataRole, HeldData};
 use volume_api::record::Beginning;
 use volume_api::volume::{self, LocalVolume};
-use volume_plan::ClusterFacts;
 use volume_plan::disks::{self, DataVerdict};
 use volume_plan::survey::{self, claim_of, path_of};
+use volume_plan::{ClusterFacts, observe, sharing};
 
 use super::cluster::{VolumeCluster, explain};
 use super::progress::Tally;
 use crate::output::{print_table, printable};
 
 #[derive(PartialEq)]
-struct Leftover {
-    node: String,
-    held: HeldData,
+pub struct Leftover {
+    pub node: String,
+    pub held: HeldData,
     /// The reason why it stays.
-    obstacle: Option<&'static str>,
+    pub obstacle: Option<String>,
 }
 
 /// The claim of an old directory may be unknown.
@@ -39,7 +37,11 @@ pub async fn run(cluster: &VolumeCluster, claims: &[String], is_confirmed: bool)
         eprintln!("warning: node {node} has not reported its data");
     }
     for kept in offered.extract_if(.., |it| it.obstacle.is_some()) {
-        eprintln!("note: {} stays, because {}", printable(&kept.place()), kept.obstacle.unwrap_or_default());
+        eprintln!(
+            "note: {} stays, because {}",
+            printable(&kept.place()),
+            printable(&kept.obstacle.unwrap_or_default())
+        );
     }
     if offered.is_empty() {
         println!("There is nothing to delete.");
@@ -51,7 +53,11 @@ pub async fn run(cluster: &VolumeCluster, claims: &[String], is_confirmed: bool)
         is_confirmed || crate::ask("Delete these directories for good?"),
         "nothing was deleted; --yes confirms without a question"
     );
+    delete_all(cluster, claims, offered).await
+}
 
+/// Deletes those of the leftovers that are still as they were offered.
+pub async fn delete_all(cluster: &VolumeCluster, claims: &[String], offered: Vec<Leftover>) -> anyhow::Result<()> {
     // A disk may have failed while the question was open.
     let (facts, present) = find(cluster, claims).await?;
     let mut tally = Tally::default();
@@ -67,12 +73,13 @@ pub async fn run(cluster: &VolumeCluster, claims: &[String], is_confirmed: bool)
     tally.finish()
 }
 
-async fn find(cluster: &VolumeCluster, claims: &[String]) -> anyhow::Result<(ClusterFacts, Vec<Leftover>)> {
+pub async fn find(cluster: &VolumeCluster, claims: &[String]) -> anyhow::Result<(ClusterFacts, Vec<Leftover>)> {
     let (mut facts, _) = survey::read(&cluster.client).await.map_err(explain)?;
     // These come after the reports, because a new directory exists before its volume.
     let all = ListParams::default();
     facts.claims = Api::all(cluster.client.clone()).list(&all).await.map_err(explain)?.items;
     let objects = Api::all(cluster.client.clone()).list(&all).await.map_err(explain)?.items;
+    observe::read_storage_users(&cluster.client, &mut facts).await.map_err(explain)?;
 
     let mut found = leftovers(&facts, &objects);
     found.retain(|leftover| {
@@ -91,16 +98,15 @@ fn leftovers(facts: &ClusterFacts, objects: &[PersistentVolume]) -> Vec<Leftover
     all.map(|(node, held)| Leftover {
         node: node.to_owned(),
         held: held.clone(),
-        obstacle: obstacle(facts, objects, held),
+        obstacle: sharing::reason_to_keep(facts, node, held)
+            .or_else(|| Some(obstacle(facts, objects, held)?.to_owned())),
     })
     .collect()
 }
 
 fn obstacle(facts: &ClusterFacts, objects: &[PersistentVolume], held: &HeldData) -> Option<&'static str> {
     let own = facts.volume(&held.location.volume);
-    let uses =
-        |object: &PersistentVolume| own.is_none() && object.name() == held.location.volume || points_into(object, held);
-    if objects.iter().any(uses) {
+    if own.is_none() && objects.iter().any(|object| object.name() == held.location.volume) {
         return Some("a PersistentVolume uses it");
     }
 
@@ -127,14 +133,8 @@ fn obstacle(facts: &ClusterFacts, objects: &[PersistentVolume], held: &HeldData)
     }
 }
 
-fn points_into(object: &PersistentVolume, held: &HeldData) -> bool {
-    let Some(spec) = &object.spec else { return false };
-    let path = spec.local.as_ref().map(|local| &local.path).or(spec.host_path.as_ref().map(|host| &host.path));
-    path.is_some_and(|path| Path::new(path).starts_with(path_of(held)))
-}
-
 impl Leftover {
-    fn place(&self) -> String {
+    pub fn place(&self) -> String {
         format!("{} on {}", path_of(&self.held).display(), self.node)
     }
 
@@ -166,6 +166,7 @@ impl Leftover {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
+    use serde_json::json;
 
     use super::*;
     use crate::volume::example::{facts, live, volume};
@@ -191,7 +192,22 @@ mod tests {
         assert_eq!(offered(&facts, &[]), 1);
 
         let same_name = PersistentVolume { spec: None, ..volume().object };
+        assert_eq!(offered(&facts, &[same_name]), 0);
+
         let same_path = PersistentVolume { spec: volume().object.spec, ..PersistentVolume::default() };
-        assert_eq!([offered(&facts, &[same_name]), offered(&facts, &[same_path])], [0, 0]);
+        facts.storage_users = sharing::StorageUsers::of([&json!(same_path)]);
+        assert_eq!(offered(&facts, &[]), 0);
+    }
+
+    #[test]
+    fn a_directory_that_was_set_aside_stays_while_another_user_has_its_old_path() {
+        let aside = HeldData { role: DataRole::SetAside { id: "1".into(), time: Timestamp::UNIX_EPOCH }, ..live() };
+        let mut facts = facts(Some(vec![live(), aside]), Vec::new());
+        for (path, expected) in [("/data/pvc-1_shop_db/photos", 0), ("/data/_set-aside/pvc-1-1", 0), ("/data/other", 1)]
+        {
+            let spec = json!({"volumes": [{"name": "v", "hostPath": {"path": path}}], "containers": [{"volumeMounts": [{"name": "v"}]}]});
+            facts.storage_users = sharing::StorageUsers::of([&json!({"kind": "Pod", "spec": spec})]);
+            assert_eq!(offered(&facts, &[]), expected, "{path}");
+        }
     }
 }

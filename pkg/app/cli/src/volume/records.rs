@@ -65,13 +65,12 @@ pub async fn back_up(
 }
 
 fn backup_result(volume: &LocalVolume, selection: &ClaimSelection) -> Option<Result<String, String>> {
-    const OPTED_OUT: &str = "it has opted out of backups";
     let record = &volume.record;
     Some(match (&record.backup.failure, &record.backup.last) {
         _ if record.backup_request.is_some() => return None,
         _ if !volume.is_bound() => Err("the PVC is gone".to_owned()),
-        _ if record.is_excluded && selection.claims.is_empty() => Ok(OPTED_OUT.to_owned()),
-        _ if record.is_excluded => Err(OPTED_OUT.to_owned()),
+        _ if record.is_excluded && selection.claims.is_empty() => Ok(format!("it {}", record.exclusion())),
+        _ if record.is_excluded => Err(format!("it {}", record.exclusion())),
         (Some(failure), _) => Err(failure.message.clone()),
         (None, copy) => {
             let copy = copy.as_ref()?;

@@ -29,6 +29,7 @@ pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::R
         for warning in warnings.iter().filter(|_| !options.alone) {
             eprintln!("warning: {warning}");
         }
+        back_up_first(cluster, [&VolumeOperation::new(cluster.namespace(), spec.clone())]).await?;
         return versions::submit(&cluster.client, cluster.namespace(), spec).await;
     }
 
@@ -69,7 +70,26 @@ pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::R
     if spec.alone && !options.alone {
         operations = warn_of_others(&facts, operations, &spec.claims, &mut tally);
     }
+    let accepted = operations.iter().filter(|it| volume_plan::resolve(&facts, it.namespace(), &it.spec).is_ok());
+    back_up_first(cluster, accepted).await?;
     requests::submit(cluster, operations, facts.backups, tally).await
+}
+
+/// Backs up the data that these operations replace.
+async fn back_up_first(
+    cluster: &VolumeCluster,
+    operations: impl IntoIterator<Item = &VolumeOperation>,
+) -> anyhow::Result<()> {
+    let replacing = operations.into_iter().filter(|it| it.spec.replace && it.spec.new_claim.is_none());
+    let claims = replacing.flat_map(|it| it.spec.claims.iter().map(|name| ObjectKey::new(it.namespace(), name)));
+    let claims = Vec::from_iter(claims);
+    if !claims.is_empty() {
+        let id = recovery::plan::data::id_at(Timestamp::now());
+        for warning in recovery::effects::data::back_up_first(&cluster.client, &claims, &id).await?.warnings {
+            eprintln!("warning: {}", printable(&warning));
+        }
+    }
+    Ok(())
 }
 
 fn spec_of(options: &RestoreOptions) -> anyhow::Result<OperationSpec> {
@@ -186,6 +206,8 @@ fn settle(
                     &format!("{place} has no backup of {claim}{limit}; see `coracle backup ls`"),
                 );
             }
+            // A leader of version 0.5.0 would overlook the other user.
+            Err(refusal @ Refusal::Shared(_)) => tally.add_refusal(&operation, &refusal.to_string()),
             _ => settled.push(operation),
         }
     }

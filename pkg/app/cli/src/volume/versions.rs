@@ -8,6 +8,7 @@ use config::volumes::BackupPlaceOptions;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
+use volume_api::backup_objects::BackupOccasion;
 use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::data_report::restore_command;
 use volume_api::volume_operation::{OperationSpec, VolumeOperation};
@@ -42,7 +43,9 @@ impl VersionRow {
         };
         let volume = facts.volume_of(claim);
         let mut old_directories = volume.iter().flat_map(|volume| &volume.record.old_directories);
+        let occasion = backup.and_then(|entry| entry.description.occasion);
         let notes = [
+            (occasion.is_some(), occasion.map_or("", BackupOccasion::describe)),
             (backup.is_some_and(|entry| entry.is_damaged), "damaged"),
             (backup.is_some_and(|entry| entry.origin == BackupOrigin::Foreign), "from another cluster"),
             (held.is_some_and(|held| held.is_empty), "empty"),
@@ -185,6 +188,11 @@ pub async fn check(
         warn_of_gaps(&facts);
         bail!(Refusal::NoVersion(claim, id.to_owned()));
     };
+
+    // A leader of version 0.5.0 would overlook the other user.
+    if let Err(refusal @ Refusal::Shared(_)) = volume_plan::resolve(&facts, namespace, spec) {
+        bail!(refusal);
+    }
 
     let warning = |other: &ObjectKey| {
         let remedy = versions::counterpart(&facts, other, &version)

@@ -20,6 +20,7 @@ use storage::{Answerer, Member, Storage};
 use tokio::net::TcpStream;
 
 use self::findings::{AskedServer, ServerFindings};
+use crate::backup_address::{self, BucketLocator};
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
 use crate::peer_topic::{self, PeerTopic};
@@ -51,11 +52,12 @@ impl ServerProblems {
 
     async fn examine(self) -> ServerFindings {
         let mut findings = self.own_findings();
-        let (of_audit, ()) = tokio::join!(
+        let (of_audit, of_disk, ()) = tokio::join!(
             self.audit_problem(),
+            backup_address::disk_problem(&self.context),
             ingresses::add_own(&self.context, self.storage.is_alone(), &mut findings)
         );
-        findings.problems.extend(of_audit);
+        findings.problems.extend(of_audit.into_iter().chain(of_disk));
         findings
     }
 
@@ -152,6 +154,9 @@ impl ServerProblems {
         {
             let has_gateway = servers.iter().any(|it| !it.findings.as_ref().is_ok_and(|own| own.lacks_gateway));
             problems.extend(ingresses::unserved(admin, has_gateway).await);
+            if let Some(locator) = BucketLocator::new(&self.context, admin) {
+                problems.extend(locator.problem().await);
+            }
 
             let answers = servers.iter().filter_map(|it| it.findings.as_ref().ok());
             let requests = answers.map(|own| &own.certificate_requests).find(|requests| !requests.is_empty());

@@ -1,15 +1,93 @@
 //! Has the controller bring data back, and compares the result with the plan.
 
-use client::Client;
+use std::time::Duration;
+
+use client::{Api, Client, ObjectKey};
 use futures::future::LocalBoxFuture;
-use kube::api::PostParams;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kube::api::{ListParams, PostParams};
+use volume_api::backup_request::BackupLifetime;
+use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{DataSource, VolumeOperation};
 use volume_api::{keys, volume};
 
-use crate::context::RecoveryContext;
+use crate::context::{Patience, RecoveryContext};
 use crate::error::RecoveryError;
-use crate::facts::volumes::key_secrets;
+use crate::facts::backups::key_secrets;
 use crate::plan::data::{DataPlan, results};
+
+/// The time for a backup to show its first progress. A leader of version 0.5.0 takes none while a recovery holds the volume.
+const BACKUP_START_LIMIT: Duration = Duration::from_secs(120);
+const BACKUP_LIMIT: Duration = Duration::from_secs(3600);
+/// restic shows this many digits of a backup's ID.
+const ID_LENGTH: usize = 8;
+
+/// The result of [`back_up_first`].
+#[derive(Default)]
+pub struct BackupBeforeRestore {
+    /// The ID of the last backup, if each PVC has got one.
+    pub id: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Backs up the PVCs whose data a restore is about to replace, with the present objects. `id` names the restore.
+///
+/// A failure stops no restore. A volume that cannot be read or a full bucket is when a user needs the restore most, and the
+/// replaced directory is set aside anyway.
+pub fn back_up_first<'a>(
+    client: &'a Client,
+    claims: &'a [ObjectKey],
+    id: &'a str,
+) -> LocalBoxFuture<'a, Result<BackupBeforeRestore, RecoveryError>> {
+    Box::pin(async move {
+        let mut requested = Vec::new();
+        for volume in bound_volumes(client, claims).await? {
+            if volume.record.backup.is_expected && volume.record.fault.is_none() {
+                let request = |now: &mut LocalVolume| now.record.request_backup(id, BackupLifetime::BeforeRestore);
+                volume::update(client, &volume.name, request).await?;
+                requested.push(volume.claim);
+            }
+        }
+
+        let mut backups = Vec::new();
+        let mut warnings = Vec::new();
+        for volume in wait_for_backups(client, &requested).await? {
+            let state = &volume.record.backup;
+            let cause = match (&state.failure, &state.last) {
+                _ if volume.record.open_backup_request().is_some() => "it takes too long",
+                (Some(failure), _) => &failure.message,
+                (None, None) => "the controller has made none",
+                (None, Some(copy)) => {
+                    backups.push(copy.clone());
+                    continue;
+                }
+            };
+            warnings
+                .push(format!("{} gets no backup before its restore, and is only set aside: {cause}", volume.claim));
+        }
+        let last = backups.iter().max_by_key(|copy| copy.counter()).filter(|_| warnings.is_empty());
+        Ok(BackupBeforeRestore { id: last.and_then(|copy| copy.file.get(..ID_LENGTH)).map(str::to_owned), warnings })
+    })
+}
+
+async fn bound_volumes(client: &Client, claims: &[ObjectKey]) -> Result<Vec<LocalVolume>, RecoveryError> {
+    let all = Api::<PersistentVolume>::all(client.clone()).list(&ListParams::default()).await?;
+    let local = all.into_iter().filter_map(|object| LocalVolume::of(object).ok());
+    Ok(local.filter(|volume| volume.is_bound() && claims.contains(&volume.claim)).collect())
+}
+
+async fn wait_for_backups(client: &Client, claims: &[ObjectKey]) -> Result<Vec<LocalVolume>, RecoveryError> {
+    let (for_start, for_end) = (Patience::of(BACKUP_START_LIMIT), Patience::of(BACKUP_LIMIT));
+    let mut has_begun = false;
+    loop {
+        let volumes = bound_volumes(client, claims).await?;
+        has_begun |= volumes.iter().any(|volume| volume.record.progress.is_some());
+        let patience = if has_begun { &for_end } else { &for_start };
+        if volumes.iter().all(|volume| volume.record.open_backup_request().is_none()) || !patience.lasts().await {
+            return Ok(volumes);
+        }
+    }
+}
 
 /// Succeeds only if every claim has the data of the plan.
 pub fn run<'a>(

@@ -1,6 +1,7 @@
 //! Carries plans out. Each effect can be repeated.
 
 pub mod data;
+pub(crate) mod dry_run;
 pub mod hold;
 pub mod journal;
 pub mod machines;

@@ -13,6 +13,7 @@ use import::managers::{self, CREATOR};
 use import::{
     Awaited, ClusterApi, ImportError, ImportedObject, ObjectWriter, ResourceType, describe, switch, wait_for, workloads,
 };
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::error::RecoveryError;
@@ -27,6 +28,8 @@ const VOLUMES: &str = "/api/v1/persistentvolumes";
 const CONFLICTS_MAX: usize = 20;
 /// A StatefulSet ends its pods one after the other, and databases take their time.
 const STOP_LIMIT: Duration = Duration::from_secs(600);
+/// The time for the finalizers of an object that is created again.
+const DELETION_LIMIT: Duration = Duration::from_secs(120);
 
 /// When a missing object is created.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,11 +73,9 @@ impl<'a> PlanWriter<'a> {
         Self { cluster, plan, writer, unfinished: Vec::new() }
     }
 
-    pub async fn before_data(&mut self, data: &DataPlan) -> Result<(), RecoveryError> {
+    /// Stops the workloads, and returns when their pods have ended. It changes nothing that a backup could not show.
+    pub async fn stop(&mut self) -> Result<(), RecoveryError> {
         let plan = self.plan;
-        self.create(CreationStage::BeforeData).await?;
-        self.check()?;
-
         let held = Vec::from_iter(plan.objects(Hold).chain(plan.objects(Stop)).filter(|it| is_switched(&it.original)));
         for workload in &held {
             self.switch(workload, &|current| switch::stop_patch_with(current, STOPPED)).await?;
@@ -82,8 +83,14 @@ impl<'a> PlanWriter<'a> {
         for workload in held {
             self.wait_until_stopped(workload).await?;
         }
+        Ok(())
+    }
 
-        // The API may refuse these, as it does for an immutable ConfigMap. Then the data stays as it is.
+    pub async fn before_data(&mut self, data: &DataPlan) -> Result<(), RecoveryError> {
+        self.create(CreationStage::BeforeData).await?;
+        self.check()?;
+
+        // If the API refuses one of these after all, the data stays as it is.
         self.set_back(&|object| stage(object) == CreationStage::NeededByPods).await?;
         self.check()?;
         self.create_targets(data).await
@@ -194,6 +201,11 @@ impl<'a> PlanWriter<'a> {
     async fn set_back(&mut self, is_due: &dyn Fn(&ImportedObject) -> bool) -> Result<(), ImportError> {
         let cluster = self.cluster;
         for object in self.plan.objects(SetBack).filter(|object| is_due(object)) {
+            if self.plan.recreated.contains(&ObjectName::of(&object.body)) {
+                self.recreate(object).await?;
+                continue;
+            }
+
             let path = object.path();
             let replaced = despite_conflicts(async || {
                 let wanted = with_saved_contents(&object.body, &cluster.get(&path).await?);
@@ -204,6 +216,22 @@ impl<'a> PlanWriter<'a> {
                 self.writer.note(object, error)?;
             }
         }
+        Ok(())
+    }
+
+    /// Sets back an object with immutable fields. A workload has no pods by now, and the PVCs of a StatefulSet must outlive it.
+    async fn recreate(&mut self, object: &'a ImportedObject) -> Result<(), ImportError> {
+        let path = object.path();
+        let policy = if ["Deployment", "DaemonSet"].contains(&object.body.kind()) { "Background" } else { "Orphan" };
+        accept(404, self.cluster.send("DELETE", &path, &json!({"propagationPolicy": policy})).await)?;
+        wait_for(DELETION_LIMIT, async || {
+            Ok(match self.cluster.find(&path).await? {
+                Some(left) if left.is_deleting() => Awaited::Pending(format!("the {} is not deleted", describe(&left))),
+                _ => Awaited::Ready(()),
+            })
+        })
+        .await?;
+        self.unfinished.extend(self.writer.create_all(std::slice::from_ref(object)).await?);
         Ok(())
     }
 
@@ -220,10 +248,13 @@ impl<'a> PlanWriter<'a> {
         .await
     }
 
-    /// The operations wait for the pods that are ending. Those of a lost node never end, and hold up their StatefulSet.
+    /// A pod that is ending can still write, also to a database. Those of a lost node never end, and hold up their
+    /// StatefulSet, so a pod counts only until its grace period is over.
     async fn wait_until_stopped(&self, stopped: &ImportedObject) -> Result<(), ImportError> {
         let workload = &stopped.original;
         let pods = ResourceType::built_in("v1", "pods").collection(workload.namespace());
+        // The operations wait for a pod with a longer grace period.
+        let last_deadline = Timestamp::now() + STOP_LIMIT / 2;
         wait_for(STOP_LIMIT, async || {
             // If somebody has started it again, the hold of its volumes has to do.
             let current = self.cluster.find(&stopped.path()).await?;
@@ -235,7 +266,10 @@ impl<'a> PlanWriter<'a> {
             all.retain(|pod| workloads::is_pod_of(pod, workload) && !export::is_finished(pod));
             // The first deletion shows that the controller has seen the change, and creates no more pods.
             let is_seen = workload.kind() == "StatefulSet" && all.iter().any(Value::is_deleting);
-            let is_left = |pod: &&Value| !(pod.is_deleting() || is_seen && pod.str_at("status/phase") == "Running");
+            let is_left = |pod: &&Value| match pod.meta_str("deletionTimestamp").parse::<Timestamp>() {
+                Ok(deadline) => Timestamp::now() < deadline.min(last_deadline),
+                Err(_) => !(is_seen && pod.str_at("status/phase") == "Running"),
+            };
             Ok(match all.iter().find(is_left) {
                 Some(pod) => Awaited::Pending(format!("the {} still runs", describe(pod))),
                 None => Awaited::Ready(()),

@@ -2,19 +2,17 @@
 //! them before its objects are restored, or the pods would start on a blank directory.
 
 use backup::Archive;
-use client::{Cached as _, ObjectKey};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
+use client::ObjectKey;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::Value;
 use volume_api::catalogue::BackupListing;
 use volume_api::copy_rules::wants_backups;
-use volume_api::keys;
-use volume_api::timelines::TimelineLabel;
 use volume_api::volume::LocalVolume;
 use volume_plan::hand_written::{candidate, with_later_backups};
 use volume_plan::objects::volume_name;
 
+use super::backups;
 use super::states::objects;
-use super::volumes::{backups, list};
 use crate::context::{RecoveryContext, RunningCluster};
 use crate::error::RecoveryError;
 use crate::plan::objects::{VOLUME, kind_of};
@@ -56,10 +54,7 @@ pub async fn note_in_state(context: &RecoveryContext, archive: &mut Archive) -> 
         return Ok(());
     }
 
-    let secrets: Vec<Secret> = objects(archive, &secret_keys, "secrets")?;
-    let secret = secrets.into_iter().find(|it| (it.namespace(), it.name()) == (keys::NAMESPACE, keys::SECRET));
-    let timeline = TimelineLabel::restored_from(archive.header.cluster, &archive.header.earlier);
-    let listing = list(context, timeline, secret, &Vec::from_iter(claims.iter().map(ObjectKey::of))).await?;
+    let listing = backups::list_for_state(context, archive, &Vec::from_iter(claims.iter().map(ObjectKey::of))).await?;
     for mut object in saved {
         if note(&mut object, &listing)? {
             archive.state = export::with_object(&archive.state, VOLUMES, &object);
@@ -78,7 +73,7 @@ pub(crate) async fn note_in_plan(
     for (_, volume) in created.filter(|(_, it)| kind_of(&it.body) == VOLUME && candidate_in(&it.body).is_some()) {
         let name = volume.body["metadata"]["name"].as_str().unwrap_or_default();
         let claims = plan.claims.iter().filter(|claim| claim.volume == name).map(|claim| claim.key.clone());
-        let listing = backups(context, running, &Vec::from_iter(claims)).await?;
+        let listing = backups::list(context, running, &Vec::from_iter(claims)).await?;
         note(&mut volume.body, &listing)?;
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Reads the recent changes from this machine's snapshots, from the bucket if the key is there, and from the cluster.
+//! Reads the recent changes from this machine's snapshots, from the bucket if the key is there, from the backups of PVCs, and
+//! from the cluster.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -10,12 +11,14 @@ use offsite::Bucket;
 use offsite::history::{HistoryBudget, HistoryReader};
 use offsite::timelines::TimelineId;
 
+use super::backups::{self, WantedObjects};
 use super::objects::{self, StateReader};
 use super::states::{self, LocalSnapshot};
 use crate::context::{Patience, RecoveryContext, RunningCluster};
 use crate::error::RecoveryError;
-use crate::plan::changes::{ChangeHistory, ChangeScope, StatePoint};
-use crate::plan::objects::ObjectName;
+use crate::plan::backups::{ClaimBackups, SavedObjects};
+use crate::plan::history::{ChangeHistory, ChangeScope};
+use crate::plan::objects::{ObjectName, StatePoint};
 
 /// By default, the log has 2,880 segments between two snapshots.
 pub const RECENT: HistoryBudget = HistoryBudget { snapshots: 12, segments: 3000 };
@@ -26,27 +29,25 @@ const UPLOAD_LIMIT: Duration = Duration::from_secs(20);
 /// The log archive counts as off or broken after so many seconds without a write.
 const SILENCE_MAX: i64 = 60;
 
-/// The last state of the history is the present one.
+/// The last state of the history is the present one. The `backups` are those of the scope's namespace.
 pub async fn read(
     context: &RecoveryContext,
     running: &RunningCluster,
     scope: ChangeScope,
     budget: HistoryBudget,
+    backups: &ClaimBackups,
 ) -> Result<ChangeHistory, RecoveryError> {
     let end = objects::live_revision(&running.api).await?;
-    let namespace = match &scope {
-        ChangeScope::Cluster => None,
-        ChangeScope::Namespace(namespace) | ChangeScope::Application(ObjectName { namespace, .. }) => {
-            Some(namespace.clone())
-        }
-    };
+    let namespace = scope.namespace().map(str::to_owned);
     let mut local = if context.timeline.is_none() { states::local_snapshots(context)? } else { Vec::new() };
     local.retain(|snapshot| snapshot.header.revision <= end);
     local.truncate(budget.snapshots);
     // A wrong clock must not hide the snapshots after it.
     local.sort_by_key(|snapshot| Reverse(snapshot.header.revision));
+    let mut backups = Vec::from_iter(backups.objects.values().filter(|saved| saved.point.revision <= end));
+    backups.sort_by_key(|saved| Reverse(saved.point.revision));
     let history = ChangeHistory::new(scope);
-    let mut feed = HistoryFeed { context, namespace: namespace.as_deref(), history, local, last: None };
+    let mut feed = HistoryFeed { context, namespace: namespace.as_deref(), history, local, backups, last: None };
 
     if let (Some(bucket), Some(key)) = (&context.bucket, &context.key) {
         wait_for_log(context, bucket, running.id, end).await?;
@@ -65,13 +66,30 @@ pub async fn read(
     }
 
     feed.add_local(u64::MAX)?;
+    feed.add_backups(u64::MAX);
     let mut live = objects::live(context, &running.api).await?;
     objects::match_versions(&running.api, feed.history.objects(), &mut live).await?;
     feed.history.add_state(StatePoint { revision: end, time: Timestamp::now() }, &live);
     Ok(feed.history)
 }
 
-/// The mistake may be seconds old.
+/// The recent history for a list of changes. That of a namespace also has the newest backup of each of its PVCs.
+pub async fn read_for_list(
+    context: &RecoveryContext,
+    running: &RunningCluster,
+    scope: ChangeScope,
+) -> Result<ChangeHistory, RecoveryError> {
+    let backups = match scope.namespace() {
+        Some(namespace) => {
+            let live = objects::live(context, &running.api).await?;
+            backups::of_namespace_if_readable(context, running, &live, namespace, &|_| WantedObjects::Newest).await
+        }
+        None => ClaimBackups::default(),
+    };
+    read(context, running, scope, RECENT, &backups).await
+}
+
+/// Waits until the bucket has the log up to this revision, because the mistake may be seconds old.
 async fn wait_for_log(
     context: &RecoveryContext,
     bucket: &Bucket,
@@ -93,13 +111,15 @@ async fn wait_for_log(
     Ok(())
 }
 
-/// Merges the local snapshots with the bucket's states, in the order of their revisions.
+/// Merges the local snapshots and the backups with the bucket's states, in the order of their revisions.
 struct HistoryFeed<'a> {
     context: &'a RecoveryContext,
     namespace: Option<&'a str>,
     history: ChangeHistory,
-    /// Those that are still to come, the newest first.
+    /// The snapshots that are still to come, the newest first.
     local: Vec<LocalSnapshot>,
+    /// The same for the objects of backups.
+    backups: Vec<&'a SavedObjects>,
     last: Option<(Archive, StateReader<'a>)>,
 }
 
@@ -116,6 +136,15 @@ impl HistoryFeed<'_> {
         Ok(())
     }
 
+    /// Backups fill the time between two snapshots. Where the log has passed their revision, they add nothing.
+    fn add_backups(&mut self, before: u64) {
+        while let Some(saved) = self.backups.pop_if(|saved| saved.point.revision < before) {
+            if saved.point.revision > self.history.reached.revision {
+                self.history.add_backup(saved.point, &saved.objects);
+            }
+        }
+    }
+
     fn add(&mut self, archive: &Archive, changes: Option<&[KeyChange]>) -> Result<(), RecoveryError> {
         let point = states::point_of(archive);
         if point.revision <= self.history.reached.revision {
@@ -125,6 +154,7 @@ impl HistoryFeed<'_> {
         let with_same_keys = self.last.as_mut().filter(|(last, _)| last.files == archive.files);
         let (Some(changes), Some((last, reader))) = (changes, with_same_keys) else {
             let reader = StateReader::new(self.context, archive, self.namespace)?;
+            self.add_backups(point.revision);
             self.history.add_state(point, &reader.all(archive)?);
             self.last = Some((archive.clone(), reader));
             return Ok(());
@@ -140,7 +170,7 @@ impl HistoryFeed<'_> {
             });
         }
         last.state = archive.state.clone();
-        self.history.add_updates(point, updates);
+        self.history.add_log_step(point, updates);
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! Reads the facts for a plan. That changes nothing.
 
+pub mod backups;
 pub mod hand_written;
 pub mod history;
 pub mod objects;

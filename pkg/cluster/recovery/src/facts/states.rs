@@ -13,8 +13,7 @@ use serde_json::Value;
 use crate::context::RecoveryContext;
 use crate::error::RecoveryError;
 use crate::mark;
-use crate::plan::changes::StatePoint;
-use crate::plan::objects::created;
+use crate::plan::objects::{StatePoint, created};
 
 pub struct SavedState {
     /// Its location, for messages.

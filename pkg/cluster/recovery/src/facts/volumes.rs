@@ -2,27 +2,23 @@
 
 use std::time::Duration;
 
-use admin_api::paths::CONFIG_PATH;
 use backup::Archive;
-use client::{Api, Cached as _, Client, ObjectKey, raw};
+use client::{Api, Cached as _, Client, ObjectKey};
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
-use join::protocol::ClusterInfoResponse;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use volume_api::catalogue::BackupListing;
-use volume_api::files::RepositoryName;
-use volume_api::keys;
-use volume_api::timelines::TimelineLabel;
 use volume_api::volume::{LocalVolume, OPERATION};
 use volume_api::volume_operation::{OperationAction, VolumeOperation};
 use volume_plan::{ClusterFacts, NodeFacts, NodeReport, observe};
-use volume_relay::BackupShelf;
 
+use super::backups;
 use super::states::objects;
 use crate::context::{Patience, RecoveryContext, RunningCluster};
 use crate::error::RecoveryError;
-use crate::plan::data::{DataPlan, DataRequest, WantedClaim, local_claims};
+use crate::plan::data::{DataPlan, DataRequest, WantedClaim, local_claims, recovery_of, results};
+use crate::plan::promise::PromisedData;
 
 /// The time for the controller to start, and to compare the volumes with the disks.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
@@ -47,11 +43,8 @@ pub async fn plan_state(
         facts.volumes.push(volume);
     }
 
-    let secrets: Vec<Secret> = objects(archive, secret_keys, "secrets")?;
-    let secret = secrets.into_iter().find(|it| (it.namespace(), it.name()) == (keys::NAMESPACE, keys::SECRET));
-    let timeline = TimelineLabel::restored_from(archive.header.cluster, &archive.header.earlier);
     let known = facts.claims.iter().map(ObjectKey::of).chain(facts.volumes.iter().map(|volume| volume.claim.clone()));
-    facts.backups = list(context, timeline, secret, &Vec::from_iter(known)).await?;
+    facts.backups = backups::list_for_state(context, archive, &Vec::from_iter(known)).await?;
 
     let mut claims = local_claims(&facts, moment);
     claims.retain(|claim| facts.volume_of(&claim.key).is_none_or(|volume| !facts.is_ephemeral(volume)));
@@ -108,7 +101,7 @@ impl VolumeReader<'_> {
         request: &dyn Fn(&ClusterFacts) -> DataRequest,
     ) -> Result<DataPlan, RecoveryError> {
         let mut is_listing_final = self.wait_for_last_backups(sources).await?;
-        let mut listing = backups(self.context, self.running, sources).await?;
+        let mut listing = backups::list(self.context, self.running, sources).await?;
         let patience = Patience::of(SETTLE_LIMIT);
         loop {
             let earlier = self.earlier_operations().await?;
@@ -120,7 +113,7 @@ impl VolumeReader<'_> {
             if !is_listing_final
                 && sources.iter().all(|claim| volume_plan::pending_last_backup(&facts, claim).is_none())
             {
-                listing = backups(self.context, self.running, sources).await?;
+                listing = backups::list(self.context, self.running, sources).await?;
                 is_listing_final = true;
             }
 
@@ -167,10 +160,7 @@ impl VolumeReader<'_> {
     /// Returns the operations that change volumes, when all have ended. Those of an interrupted run go on without it.
     async fn earlier_operations(&self) -> Result<Vec<VolumeOperation>, RecoveryError> {
         let client = &self.running.client;
-        let mut all = match Api::<VolumeOperation>::all(client.clone()).list(&ListParams::default()).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
-            listed => listed?.items,
-        };
+        let mut all = operations(client).await?;
         all.retain(|it| {
             it.spec.action != OperationAction::Backup && self.namespace.is_none_or(|name| it.namespace() == name)
         });
@@ -180,60 +170,16 @@ impl VolumeReader<'_> {
     }
 }
 
-pub fn key_secrets(client: &Client) -> Api<Secret> {
-    Api::namespaced(client.clone(), keys::NAMESPACE)
+/// The operations of all namespaces. A cluster defines their kind only some time after its start.
+pub(crate) async fn operations(client: &Client) -> Result<Vec<VolumeOperation>, RecoveryError> {
+    match Api::<VolumeOperation>::all(client.clone()).list(&ListParams::default()).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
 }
 
-/// The backups as a running cluster sees them once it is unlocked.
-pub(super) async fn backups(
-    context: &RecoveryContext,
-    running: &RunningCluster,
-    claims: &[ObjectKey],
-) -> Result<BackupListing, RecoveryError> {
-    let secret = key_secrets(&running.client).get_opt(keys::SECRET).await?;
-    let info = raw::get(&running.client, CONFIG_PATH).await?;
-    let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.timeline;
-    let Some(server) = other_home(context, running, secret.as_ref()).await else {
-        return list(context, TimelineLabel::new(known.cluster, &known.earlier), secret, claims).await;
-    };
-
-    // An empty listing would give the claims empty volumes.
-    let why = format!("they are on the server {server}; run this there, or remove that server if it is lost for good");
-    let unreadable = |claim: &ObjectKey| (RepositoryName { claim: claim.clone(), volume: String::new() }, why.clone());
-    Ok(BackupListing { unreadable: claims.iter().map(unreadable).collect(), ..BackupListing::default() })
-}
-
-/// The server that keeps the backups in a directory which this machine lacks.
-async fn other_home(context: &RecoveryContext, running: &RunningCluster, secret: Option<&Secret>) -> Option<String> {
-    let home = secret.and_then(keys::home)?;
-    if context.bucket.is_some() || context.backup_place().is_directory_of(home).await {
-        return None;
-    }
-
-    let own = running.is_local.then_some(running.servers.answered_by);
-    let is_elsewhere = running.servers.members.iter().any(|member| member.name == home && Some(member.id) != own);
-    is_elsewhere.then(|| home.to_owned())
-}
-
-pub(super) async fn list(
-    context: &RecoveryContext,
-    timeline: TimelineLabel,
-    secret: Option<Secret>,
-    claims: &[ObjectKey],
-) -> Result<BackupListing, RecoveryError> {
-    if claims.is_empty() {
-        return Ok(BackupListing::default());
-    }
-
-    let shelf = BackupShelf { place: context.backup_place(), timeline };
-    let (secret, warnings) = match &context.key {
-        Some(key) => shelf.place.unlock(secret.unwrap_or_default(), key).await?,
-        None => (secret.unwrap_or_default(), Vec::new()),
-    };
-
-    let listing = shelf.listing(claims, &secret).await?;
-    for warning in warnings.iter().chain(&listing.warnings) {
-        context.observer.warn(warning);
-    }
-    Ok(listing)
+/// The data that the recovery with this ID has given to PVCs, in all its runs.
+pub async fn restored_by(running: &RunningCluster, id: &str) -> Result<Vec<PromisedData>, RecoveryError> {
+    let all = operations(&running.client).await?;
+    Ok(all.iter().filter(|operation| recovery_of(operation).is_some_and(|own| own == id)).flat_map(results).collect())
 }

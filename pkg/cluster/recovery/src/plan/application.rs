@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use apimachinery::meta::ObjectExt as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use export::controller_of;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -14,9 +16,11 @@ use super::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, RELEASE
 #[derive(Clone, Debug)]
 pub struct Application {
     pub name: ObjectName,
-    /// All that it needs. A recovery creates those that are missing.
+    /// The further names that the user has given. They are in the same namespace, and go back together with the first.
+    pub others: Vec<ObjectName>,
+    /// All objects that it needs. A recovery creates those that are missing.
     pub objects: ObjectSet,
-    /// Those that it shares with no other. Only these are ever set back.
+    /// The objects that it shares with no other application. Only these are ever set back.
     pub own: BTreeSet<ObjectName>,
 }
 
@@ -55,63 +59,107 @@ fn roots(objects: &ObjectSet, name: &ObjectName) -> Vec<ObjectName> {
     all.map(|(other, _)| other.clone()).collect()
 }
 
+/// Whether `member`, which the application `name` needs, belongs to that application alone.
+fn is_own(objects: &ObjectSet, name: &ObjectName, member: &ObjectName, shared: &BTreeSet<ObjectName>) -> bool {
+    let Some(object) = objects.get(member) else { return false };
+    let is_of_other_release = |other| Some(other) != anchor(objects, name).and_then(helm::release_of);
+    match name.kind.as_str() {
+        NAMESPACE => member.namespace == name.name,
+        _ if member.namespace.is_empty() || shared.contains(member) => false,
+        _ if helm::release_of(object).is_some_and(is_of_other_release) => false,
+        // Helm installs neither the PVCs of a StatefulSet nor the workloads of an operator.
+        RELEASE => member.kind == CLAIM || member.is_workload() && operator_of(object).is_some(),
+        _ => !has_life_of_its_own(member, object),
+    }
+}
+
 impl Application {
-    /// One of which no object is known.
+    /// An application of which no object is known.
     pub fn unknown(name: ObjectName) -> Self {
-        Self { name, objects: ObjectSet::default(), own: BTreeSet::new() }
+        Self { name, others: Vec::new(), objects: ObjectSet::default(), own: BTreeSet::new() }
     }
 
     pub fn find(objects: &ObjectSet, name: &ObjectName) -> Option<Self> {
-        anchor(objects, name)?;
+        Self::find_all(objects, std::slice::from_ref(name))
+    }
+
+    /// One application for all these names. `None` unless each of them exists.
+    pub fn find_all(objects: &ObjectSet, names: &[ObjectName]) -> Option<Self> {
+        let (name, others) = names.split_first()?;
+        if !names.iter().all(|name| anchor(objects, name).is_some()) {
+            return None;
+        }
         let namespace = if name.kind == NAMESPACE { &name.name } else { &name.namespace };
-        Some(Self::in_graph(objects, &NeedGraph::of(objects, namespace), name))
+        Some(Self::in_graph(objects, &NeedGraph::of(objects, namespace), name, others))
+    }
+
+    /// One application for those of the names that exist.
+    pub fn find_existing(objects: &ObjectSet, names: &[ObjectName]) -> Option<Self> {
+        Self::find_all(objects, &Vec::from_iter(names.iter().filter(|name| anchor(objects, name).is_some()).cloned()))
     }
 
     pub fn all_in(objects: &ObjectSet, namespace: &str) -> Vec<Self> {
         let graph = NeedGraph::of(objects, namespace);
-        names_in(objects, namespace).iter().map(|name| Self::in_graph(objects, &graph, name)).collect()
+        names_in(objects, namespace).iter().map(|name| Self::in_graph(objects, &graph, name, &[])).collect()
     }
 
-    fn in_graph(objects: &ObjectSet, graph: &NeedGraph, name: &ObjectName) -> Self {
-        let roots = roots(objects, name);
-        let members = graph.reach(roots.clone());
+    fn in_graph(objects: &ObjectSet, graph: &NeedGraph, name: &ObjectName, others: &[ObjectName]) -> Self {
+        let named = Vec::from_iter([name].into_iter().chain(others).map(|name| (name, roots(objects, name))));
+        let members = graph.reach(named.iter().flat_map(|(_, roots)| roots.clone()).collect());
         let is_neighbour =
             |other: &&ObjectName| other.is_workload() && !other.is_short_lived() && !members.contains(other);
         let neighbours = objects.within(&name.namespace).map(|(other, _)| other).filter(is_neighbour);
         let shared = graph.reach(neighbours.cloned().collect());
-        let release = anchor(objects, name).and_then(helm::release_of);
 
-        let is_own = |member: &&ObjectName| {
-            let Some(object) = objects.get(member) else { return false };
-            match name.kind.as_str() {
-                NAMESPACE => member.namespace == name.name,
-                _ if roots.contains(member) => true,
-                _ if member.namespace.is_empty() || shared.contains(member) => false,
-                _ if helm::release_of(object).is_some_and(|other| Some(other) != release) => false,
-                // Helm installs neither the claims of a StatefulSet nor the workloads of an operator.
-                RELEASE => member.kind == CLAIM || member.is_workload() && operator_of(object).is_some(),
-                _ => !has_life_of_its_own(member, object),
-            }
-        };
-
-        let own = members.iter().filter(is_own).cloned().collect();
-        let mut application = Self { own, ..Self::unknown(name.clone()) };
+        let mut application = Self { others: others.to_vec(), ..Self::unknown(name.clone()) };
+        for (name, roots) in named {
+            let needed = graph.reach(roots.clone());
+            application.own.extend(needed.into_iter().filter(|member| is_own(objects, name, member, &shared)));
+            application.own.extend(roots.into_iter().filter(|_| name.kind != NAMESPACE));
+        }
         for member in members {
             application.objects.set(member.clone(), objects.saved(&member).cloned());
         }
         application
     }
 
+    pub fn names(&self) -> impl Iterator<Item = &ObjectName> {
+        [&self.name].into_iter().chain(&self.others)
+    }
+
+    pub fn has_name(&self, name: &ObjectName) -> bool {
+        self.names().any(|own| own == name)
+    }
+
+    /// Whether the user has named nothing but PVCs.
+    pub fn is_only_data(&self) -> bool {
+        self.names().all(|name| name.kind == CLAIM)
+    }
+
+    pub fn own_claims(&self) -> impl Iterator<Item = &ObjectName> {
+        self.own.iter().filter(|name| name.kind == CLAIM)
+    }
+
+    /// Its own workloads, without Jobs and pods.
+    pub fn workloads(&self) -> impl Iterator<Item = (&ObjectName, &Value)> {
+        let names = self.own.iter().filter(|name| name.is_workload() && !name.is_short_lived());
+        names.filter_map(|name| Some((name, self.objects.get(name)?)))
+    }
+
+    /// Whether its workloads, ConfigMaps or Secrets contain the name of a Service of `other`, as a database's clients do.
+    pub fn mentions_service_of(&self, other: &Self) -> bool {
+        let services = other.objects.all().map(|(name, _)| name).filter(|name| name.kind == "service");
+        let services = BTreeSet::from_iter(services.map(|name| name.name.as_str()));
+        let texts = self.objects.all().map(|(name, saved)| configuration_text(name, &saved.object));
+        let is_separator = |sign: char| !sign.is_ascii_alphanumeric() && sign != '-';
+        texts.into_iter().any(|text| text.split(is_separator).any(|word| services.contains(word)))
+    }
+
     pub fn namespace(&self) -> &str {
         if self.name.kind == NAMESPACE { &self.name.name } else { &self.name.namespace }
     }
 
-    /// The Helm release that it is, or is a part of.
-    pub fn release(&self) -> Option<ObjectName> {
-        anchor(&self.objects, &self.name).and_then(helm::release_of)
-    }
-
-    /// Changes with each change or deletion of one of its objects.
+    /// A digest that changes with each change or deletion of one of its objects.
     pub fn digest(&self) -> String {
         let mut digest = Sha256::new();
         for (name, saved) in self.objects.all().filter(|(name, _)| !name.is_short_lived()) {
@@ -135,6 +183,21 @@ impl Application {
     /// Whether nothing has changed since a recovery.
     pub fn is_as_recovered(&self) -> bool {
         anchor(&self.objects, &self.name).is_some_and(|object| annotation(object, RECOVERED) == self.digest())
+    }
+}
+
+/// The parts of an object in which a user configures an application.
+fn configuration_text(name: &ObjectName, object: &Value) -> String {
+    match name.kind.as_str() {
+        _ if helm::is_record(object) => String::new(),
+        _ if name.is_workload() => workload_needs::pod_spec(object).to_string(),
+        "configmap" => object["data"].to_string(),
+        "secret" => {
+            let values = object["data"].as_object().into_iter().flatten().filter_map(|(_, value)| value.as_str());
+            let decoded = Vec::from_iter(values.filter_map(|value| STANDARD.decode(value).ok()));
+            String::from_utf8_lossy(&decoded.join(&b' ')).into_owned()
+        }
+        _ => String::new(),
     }
 }
 

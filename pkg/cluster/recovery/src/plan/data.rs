@@ -24,8 +24,9 @@ pub fn id_at(now: Timestamp) -> String {
     now.as_millisecond().to_string()
 }
 
+/// The data that a PVC should get.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DataWish {
+pub enum DataTarget {
     /// A claim that has its data keeps it.
     Newest,
     /// The last backup up to then. The present data is set aside.
@@ -33,7 +34,7 @@ pub enum DataWish {
     Version(String),
 }
 
-impl From<Option<Timestamp>> for DataWish {
+impl From<Option<Timestamp>> for DataTarget {
     fn from(moment: Option<Timestamp>) -> Self {
         moment.map_or(Self::Newest, Self::Before)
     }
@@ -42,7 +43,7 @@ impl From<Option<Timestamp>> for DataWish {
 #[derive(Clone, Debug)]
 pub struct WantedClaim {
     pub key: ObjectKey,
-    pub wish: DataWish,
+    pub target: DataTarget,
     /// A claim that still waited for its volume has nothing to lose.
     pub had_volume: bool,
     /// The name of that volume, if it is known.
@@ -56,10 +57,10 @@ pub struct WantedClaim {
 }
 
 impl WantedClaim {
-    pub fn new(key: ObjectKey, wish: DataWish) -> Self {
+    pub fn new(key: ObjectKey, target: DataTarget) -> Self {
         Self {
             key,
-            wish,
+            target,
             had_volume: true,
             volume: String::new(),
             is_retained: false,
@@ -78,10 +79,10 @@ impl WantedClaim {
             claims: vec![self.key.name.to_string()],
             ..OperationSpec::default()
         };
-        match &self.wish {
-            DataWish::Newest => recovery,
-            DataWish::Before(time) => OperationSpec { time: Some(*time), replace: true, ..recovery },
-            DataWish::Version(id) => OperationSpec::of_version(&self.key.name, id),
+        match &self.target {
+            DataTarget::Newest => recovery,
+            DataTarget::Before(time) => OperationSpec { time: Some(*time), replace: true, ..recovery },
+            DataTarget::Version(id) => OperationSpec::of_version(&self.key.name, id),
         }
     }
 }
@@ -90,7 +91,7 @@ impl WantedClaim {
 pub struct DataRequest {
     /// The same in all runs of one recovery: see [`id_at`].
     pub id: String,
-    /// Those of one namespace have the same wish.
+    /// Those of one namespace have the same target.
     pub claims: Vec<WantedClaim>,
     /// Otherwise the other claims of their pods come along.
     pub alone: bool,
@@ -117,7 +118,8 @@ pub struct DataPlan {
 impl DataPlan {
     /// `earlier` are the operations that have ended.
     pub fn of(facts: &ClusterFacts, request: &DataRequest, earlier: &[VolumeOperation]) -> Self {
-        // A second step back would set the writes since the first one aside.
+        // This skips the PVCs that this recovery has already restored. Restoring them again would discard what their pods
+        // have written since.
         let is_done = |it: &&VolumeOperation| it.spec.replace && recovery_of(it) == Some(&request.id);
         let mut plan = Self { promised: earlier.iter().filter(is_done).flat_map(results).collect(), ..Self::default() };
 
@@ -131,7 +133,7 @@ impl DataPlan {
             let is_foreign = facts.volume_of(key).is_none() && facts.claim(key).is_some_and(is_bound);
             if claim.copied_from.is_some() {
                 plan.add_copy(facts, request, claim);
-            } else if is_foreign && !matches!(claim.wish, DataWish::Version(_)) {
+            } else if is_foreign && !matches!(claim.target, DataTarget::Version(_)) {
                 plan.promised.push(PromisedData::without_node(key, DataSource::Unchanged));
             } else {
                 let first =
@@ -192,16 +194,16 @@ impl DataPlan {
         let source = claim.source();
         // The volume of an interrupted run takes no other backup.
         let granted = facts.volume_of(&claim.key).and_then(|volume| volume.record.granted.as_ref()).map(|it| &it.id);
-        let chosen = match (granted, &claim.wish) {
-            (Some(id), _) | (_, DataWish::Version(id)) => {
+        let chosen = match (granted, &claim.target) {
+            (Some(id), _) | (_, DataTarget::Version(id)) => {
                 Ok(facts.backups.entries.iter().find(|it| it.repository.claim == source && it.id == *id))
             }
             _ => volume_plan::choose_backup(facts, &source, &claim.spec()),
         };
-        let backup = match (chosen, &claim.wish) {
+        let backup = match (chosen, &claim.target) {
             (Ok(Some(backup)), _) => backup,
             (Err(refusal), _) => return self.refusals.push(refusal),
-            (Ok(None), DataWish::Version(_)) => return self.refusals.push(Refusal::NoBackup(source)),
+            (Ok(None), DataTarget::Version(_)) => return self.refusals.push(Refusal::NoBackup(source)),
             (Ok(None), _) if facts.backups.entries.iter().any(|it| it.repository.claim == source) => {
                 return self.refusals.push(Refusal::NoBackupInTime(source));
             }
@@ -245,10 +247,12 @@ impl DataPlan {
 
     /// The claims that the operations concern.
     pub fn refilled(&self) -> Vec<ObjectKey> {
-        let rows = self.operations.iter().flat_map(|planned| &planned.promised);
-        rows.filter_map(|row| row.claim.split_once('/'))
-            .map(|(namespace, name)| ObjectKey::new(namespace, name))
-            .collect()
+        self.operations.iter().flat_map(|planned| &planned.promised).filter_map(PromisedData::key).collect()
+    }
+
+    /// Whether an operation sets the present data of a PVC aside.
+    pub fn replaces_data(&self) -> bool {
+        self.operations.iter().any(|planned| planned.operation.spec.replace && planned.target.is_none())
     }
 
     pub fn check_refusals(&self) -> Result<(), RecoveryError> {

@@ -4,10 +4,11 @@ use apimachinery::meta::ObjectExt as _;
 use backup_coverage::{ClusterObjects, Coverage, CoverageGap, GapKind, RunningWorkload};
 use import::describe;
 use jiff::Timestamp;
+use serde_json::Value;
 
 use super::application::{Application, anchor};
-use super::data::DataWish;
-use super::objects::{CLAIM, ObjectSet};
+use super::data::DataTarget;
+use super::objects::{CLAIM, ObjectSet, STOPPED, annotation, as_written, command_for, listed};
 use crate::error::RecoveryError;
 
 pub struct UndoGoal {
@@ -17,13 +18,13 @@ pub struct UndoGoal {
     /// Otherwise only the missing objects return.
     pub sets_back: bool,
     /// For the application's own claims.
-    pub data: DataWish,
+    pub data: DataTarget,
     /// The original's namespace, if the application is a copy.
     pub copied_from: Option<String>,
 }
 
 impl UndoGoal {
-    pub fn new(application: Application, time: Timestamp, data: DataWish) -> Self {
+    pub fn new(application: Application, time: Timestamp, data: DataTarget) -> Self {
         Self { application, time, sets_back: true, data, copied_from: None }
     }
 
@@ -36,7 +37,8 @@ impl UndoGoal {
     ) -> Result<Vec<String>, RecoveryError> {
         let (copy, notes) = self.application.copied_into(namespace, live)?;
         let claims = copy.objects.all().map(|(name, _)| name).filter(|name| name.kind == CLAIM);
-        let taken = copy.own.iter().chain(claims).find_map(|name| live.get(name)).or_else(|| anchor(live, &copy.name));
+        let taken = copy.own.iter().chain(claims).find_map(|name| live.get(name));
+        let taken = taken.or_else(|| copy.names().find_map(|name| anchor(live, name)));
         if let (Some(object), false) = (taken, is_resumed) {
             return Err(RecoveryError::Occupied(describe(object)));
         }
@@ -57,13 +59,49 @@ impl UndoGoal {
         Coverage::of(&objects).gaps.into_iter().filter(|gap| gap.kind == GapKind::HostPath).collect()
     }
 
-    /// The workloads that had ready pods.
-    pub fn running(&self) -> Vec<RunningWorkload> {
-        let all = self.application.objects.all().filter(|(name, _)| name.is_workload());
-        all.filter_map(|(name, saved)| {
-            let ready = saved.object.i64_at("status/readyReplicas").or(saved.object.i64_at("status/numberReady"));
-            name.running(ready?)
-        })
-        .collect()
+    /// The workloads that should run afterwards: those that had ready pods in the goal's state, or have some in `live`. A
+    /// backup from before a restore has them stopped, so there their replicas count.
+    pub fn running(&self, live: &ObjectSet) -> Vec<RunningWorkload> {
+        let mut running = Vec::new();
+        for (name, saved) in self.application.objects.all().filter(|(name, _)| name.is_workload()) {
+            let workload = &saved.object;
+            let ready = ready_pods(workload).max(live.get(name).and_then(ready_pods));
+            running.extend(ready.and_then(|ready| name.running(ready)));
+        }
+        running
+    }
+
+    /// Whether data goes back for the sake of workloads, whose later versions would ruin it again.
+    pub fn rewinds(&self) -> bool {
+        matches!(self.data, DataTarget::Before(_)) && !self.application.is_only_data()
+    }
+
+    /// Names the applications with PVCs in the same namespace that do not go back. One of them may be the database.
+    pub fn note_on_neighbours(&self, live: &ObjectSet) -> Option<String> {
+        let application = &self.application;
+        let mut neighbours = Application::all_in(live, &application.name.namespace);
+        neighbours
+            .retain(|other| other.objects.all().any(|(name, _)| name.kind == CLAIM && !application.objects.has(name)));
+        neighbours.retain(|other| !application.has_name(&other.name));
+        if neighbours.is_empty() || !self.rewinds() || self.copied_from.is_some() {
+            return None;
+        }
+
+        let used = Vec::from_iter(neighbours.iter().filter(|other| application.mentions_service_of(other)));
+        let offered = if used.is_empty() { neighbours.iter().collect() } else { used };
+        let offered = Vec::from_iter(offered.into_iter().map(|other| &other.name));
+        Some(format!(
+            "these workloads beside it keep their later data: {}. To take {} back too, run `{}`",
+            listed(neighbours.iter().map(|other| &other.name)),
+            listed(offered.iter().copied()),
+            command_for(application.names().chain(offered.iter().copied()))
+        ))
+    }
+}
+
+fn ready_pods(workload: &Value) -> Option<i64> {
+    match annotation(workload, STOPPED) {
+        "" => workload.i64_at("status/readyReplicas").or(workload.i64_at("status/numberReady")),
+        _ => as_written(workload).i64_at("spec/replicas"),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 
+use apimachinery::decode::decode_yaml_documents;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::{parse, text};
 use base64::Engine as _;
@@ -12,7 +13,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use serde_json::Value;
 
-use super::objects::{ObjectName, ObjectSet, RELEASE, annotation};
+use super::objects::{ObjectName, ObjectSet, RELEASE, annotation, kind_of};
 
 pub const RELEASE_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 const RECORD_PREFIX: &str = "sh.helm.release.v1.";
@@ -33,6 +34,10 @@ pub fn revision(record: &Value) -> u32 {
 /// Whether Helm is in the middle of an installation, an upgrade or a rollback.
 pub fn is_pending(object: &Value) -> bool {
     is_record(object) && label(object, "status").starts_with("pending")
+}
+
+pub fn is_failed(record: &Value) -> bool {
+    label(record, "status") == "failed"
 }
 
 pub fn is_uninstalled(record: &Value) -> bool {
@@ -89,12 +94,44 @@ pub fn encode(record: &Value, release: &Value) -> Option<Value> {
     Some(changed)
 }
 
+/// Whether two revisions install the same objects and run the same hooks, as a rollback and its original do.
+pub fn has_same_contents(one: &Value, other: &Value) -> bool {
+    let is_same_record = one.uid() == other.uid() && one.name() == other.name();
+    is_same_record || decode(one).zip(decode(other)).is_some_and(|(one, other)| contents(&one) == contents(&other))
+}
+
+fn contents(release: &Value) -> Vec<&Value> {
+    let hooks = release.array_at("hooks").iter().map(|hook| &hook["manifest"]);
+    hooks.chain([&release["manifest"], &release["config"]]).collect()
+}
+
+/// The names of the objects that a revision installs. An object without a namespace counts as one of the release's namespace.
+pub fn installed_by(record: &Value) -> Vec<ObjectName> {
+    let release = decode(record).unwrap_or_default();
+    let documents = decode_yaml_documents(text(&release["manifest"])).unwrap_or_default();
+    documents.iter().map(|object| ObjectName::new(record.namespace(), &kind_of(object), object.name())).collect()
+}
+
+/// Whether a revision runs this Job as a hook.
+pub fn has_hook(record: &Value, job: &ObjectName) -> bool {
+    let is_it = |hook: &Value| hook["kind"] == "Job" && hook["name"] == job.name.as_str();
+    job.kind == "job" && decode(record).is_some_and(|release| release.array_at("hooks").iter().any(is_it))
+}
+
+/// The record that Helm takes for the release: a failed or unfinished revision leaves the one before it deployed.
+pub fn deployed_record<'a>(objects: &'a ObjectSet, release: &ObjectName) -> Option<&'a Value> {
+    let deployed = records(objects, release).into_iter().filter(|record| label(record, "status") == "deployed");
+    deployed.max_by_key(|record| revision(record)).or_else(|| last_record(objects, release))
+}
+
 /// The records to write if the release has gone on since `saved`. As with `helm rollback`, that one becomes a new
 /// revision, and the later ones stay in the history. `None` if a record cannot be read.
 pub fn roll_back(saved: &Value, live: &[&Value]) -> Option<Vec<Value>> {
     let last = live.iter().max_by_key(|record| revision(record))?;
     let description = format!("Recovered revision {}", revision(saved));
-    let is_done = decode(last)?["info"]["description"] == description && label(last, "status") == "deployed";
+    let is_done = decode(last)?["info"]["description"] == description
+        && label(last, "status") == "deployed"
+        && has_same_contents(last, saved);
     let new_revision = revision(last).checked_add(u32::from(!is_done))?;
 
     let mut written = Vec::new();

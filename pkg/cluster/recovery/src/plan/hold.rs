@@ -11,12 +11,11 @@ use import::switch;
 use serde_json::Value;
 use volume_api::volume::LocalVolume;
 
-use super::data::DataWish;
 use super::goal::UndoGoal;
 use super::helm;
 use super::objects::{
-    CLAIM, ObjectName, ObjectSet, STOPPED, VOLUME, annotation, has_same_pods, kind_of, operator_of, substance,
-    uses_claim,
+    NAMESPACE, ObjectName, ObjectSet, RELEASE, STOPPED, VOLUME, annotation, has_same_pods, kind_of, operator_of,
+    substance, uses_claim,
 };
 use super::writes::ObjectAction::{Delete, Hold, Keep, Leave, SetBack, Stop};
 use super::writes::{WritePlan, prepare};
@@ -60,9 +59,13 @@ fn is_member(goal: &UndoGoal, name: &ObjectName, workload: &Value) -> bool {
     goal.application.objects.get(name).is_some_and(is_same)
 }
 
-/// Whether data goes back for the sake of workloads, which their later forms would ruin again.
-fn rewinds(goal: &UndoGoal) -> bool {
-    matches!(goal.data, DataWish::Before(_)) && goal.application.name.kind != CLAIM
+/// Whether the workload could reach restored data over the network, as the client of a database does. That holds for the
+/// application's own workloads, and for the hooks of its later revisions.
+fn is_client(goal: &UndoGoal, live: &ObjectSet, name: &ObjectName) -> bool {
+    let releases =
+        goal.application.names().filter(|release| release.kind == RELEASE && release.namespace == name.namespace);
+    let is_hook = releases.flat_map(|release| helm::records(live, release)).any(|record| helm::has_hook(record, name));
+    is_hook || goal.application.own.contains(name) && !name.is_short_lived() && goal.application.name.kind != NAMESPACE
 }
 
 impl WritePlan {
@@ -94,8 +97,11 @@ impl WritePlan {
             let uses = |claim: &ObjectKey| claim.namespace == name.namespace && uses_claim(workload, &claim.name);
             let was_stopped = !annotation(workload, STOPPED).is_empty()
                 && (goal.application.objects.has(name) || self.claims.iter().any(|it| uses(&it.key)));
+            let is_replaced = self.does(SetBack, name) || self.does(Delete, name);
+            let reaches_data = guarded.iter().any(|claim| uses(claim))
+                || goal.rewinds() && !guarded.is_empty() && (is_replaced || is_client(goal, live, name));
             let would_start =
-                guarded.iter().any(|claim| uses(claim)) && switch::stop_patch_with(workload, STOPPED).is_some();
+                (reaches_data || self.recreated.contains(name)) && switch::stop_patch_with(workload, STOPPED).is_some();
 
             let is_later = self.is_later(goal, name, workload);
             if was_stopped || would_start && (changes_objects || is_later) {
@@ -104,7 +110,8 @@ impl WritePlan {
             }
         }
 
-        let is_needed = rewinds(goal) || self.steps.iter().any(|(action, _)| matches!(action, SetBack | Delete | Hold));
+        let is_needed =
+            goal.rewinds() || self.steps.iter().any(|(action, _)| matches!(action, SetBack | Delete | Hold));
         volumes.retain(|volume| is_needed || volume.record.awaits_objects);
         self.held = volumes;
         self.note_tools(live);
@@ -113,7 +120,7 @@ impl WritePlan {
     /// Whether it is younger than the goal, and not the work of an object that is as it was.
     fn is_later(&self, goal: &UndoGoal, name: &ObjectName, workload: &Value) -> bool {
         let full = |owner: &Value| ObjectName::new(&name.namespace, &kind_of(owner), text(&owner["name"]));
-        rewinds(goal)
+        goal.rewinds()
             && !is_member(goal, name, workload)
             && !controller_of(workload).is_some_and(|owner| self.does(Keep, &full(owner)))
     }

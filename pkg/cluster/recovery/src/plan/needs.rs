@@ -1,14 +1,14 @@
-//! Which objects come along with which: a workload's configuration, claims, permissions, Services and routes.
+//! The graph of the objects that go together: a workload's configuration, PVCs, permissions, Services and routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::labels::LabelSelector;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
-use import::{has_labels, pod_spec};
-use pod_rules::references::{ReferenceKind, pod_references};
+use import::has_labels;
 use serde_json::Value;
 use volume_binding::PROVISIONED_BY;
+use workload_needs::PodNeeds;
 
 use super::objects::{
     CLAIM, DEFINITION, NAMESPACE, ObjectName, ObjectSet, VOLUME, annotation, group_of, kind_of, pod_template,
@@ -17,7 +17,7 @@ use super::objects::{
 
 const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
-/// For one namespace and the cluster-wide objects.
+/// For each object of one namespace, and each cluster-wide one, the objects that come along with it.
 pub struct NeedGraph(BTreeMap<ObjectName, Vec<ObjectName>>);
 
 impl NeedGraph {
@@ -90,26 +90,16 @@ fn named_by(objects: &ObjectSet, name: &ObjectName, object: &Value) -> Vec<Objec
 
 fn named_by_workload(objects: &ObjectSet, workload: &Value) -> Vec<ObjectName> {
     let namespace = workload.namespace();
-    let spec = pod_spec(workload);
-    let account = Some(spec.str_at("serviceAccountName")).filter(|name| !name.is_empty()).unwrap_or("default");
-    let mut named = vec![
-        ObjectName::new(namespace, "serviceaccount", account),
-        ObjectName::new("", "priorityclass", spec.str_at("priorityClassName")),
-        ObjectName::new("", "runtimeclass", spec.str_at("runtimeClassName")),
-    ];
-
-    for reference in pod_references(pod_template(workload)) {
-        match reference.kind {
-            ReferenceKind::Secret => named.push(ObjectName::new(namespace, "secret", &reference.name)),
-            ReferenceKind::ConfigMap => named.push(ObjectName::new(namespace, "configmap", &reference.name)),
-            ReferenceKind::Claim => {}
-        }
-    }
-    for device in spec.array_at("resourceClaims") {
-        named.push(ObjectName::new(namespace, "resourceclaim", device.str_at("resourceClaimName")));
-        named.push(ObjectName::new(namespace, "resourceclaimtemplate", device.str_at("resourceClaimTemplateName")));
+    let mut named = Vec::new();
+    let all = PodNeeds::named_objects(pod_template(workload));
+    for (resource, name) in all.into_iter().filter(|(resource, _)| *resource != workload_needs::CLAIMS) {
+        named.push(match resource.strip_suffix("classes") {
+            Some(class) => ObjectName::new("", &format!("{class}class"), &name),
+            None => ObjectName::new(namespace, resource.trim_end_matches('s'), &name),
+        });
     }
 
+    // The pod template of a StatefulSet does not name its PVCs.
     let others = objects.within(namespace).map(|(name, _)| name);
     named.extend(others.filter(|name| name.kind == CLAIM && uses_claim(workload, &name.name)).cloned());
     named

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
-use backup_coverage::unfinished::APPLICATION_MARK;
+use backup_coverage::unfinished::{APPLICATION_MARK, NAMESPACE_MARK};
 use backup_coverage::{RunningWorkload, WorkloadName};
 use client::ObjectKey;
 use export::{Omission, SavedObject, built_in_kind};
@@ -14,6 +14,7 @@ use import::switch;
 use jiff::Timestamp;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+pub use workload_needs::{pod_template, uses_claim};
 
 /// The annotation of a workload that waits for its data.
 pub const STOPPED: &str = "coracle.io/stopped-by-recovery";
@@ -112,6 +113,25 @@ impl ObjectName {
     }
 }
 
+/// The command that recovers these names of one namespace together.
+pub fn command_for<'a>(names: impl IntoIterator<Item = &'a ObjectName>) -> String {
+    let mut names = names.into_iter();
+    let first = names.next().map(ObjectName::command).unwrap_or_default();
+    names.fold(first, |command, name| format!("{command} {}", shell_word(&name.to_string())))
+}
+
+/// Such as `release/wiki, release/db`.
+pub fn listed<'a>(names: impl IntoIterator<Item = &'a ObjectName>) -> String {
+    Vec::from_iter(names.into_iter().map(ToString::to_string)).join(", ")
+}
+
+/// One state of the cluster's objects: that of a snapshot, of a step in the log, or of a backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StatePoint {
+    pub revision: u64,
+    pub time: Timestamp,
+}
+
 impl fmt::Display for ObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.kind, self.name)
@@ -159,20 +179,6 @@ pub fn created(object: &Value) -> Option<Timestamp> {
     object.meta_str("creationTimestamp").parse().ok()
 }
 
-pub fn pod_template(workload: &Value) -> &Value {
-    workload.at("spec/jobTemplate").unwrap_or(workload).at("spec/template").unwrap_or(workload)
-}
-
-/// Whether the pods of a workload mount this claim of its namespace.
-pub fn uses_claim(workload: &Value, claim: &str) -> bool {
-    let is_from = |template: &Value| {
-        let ordinal = claim.strip_prefix(&format!("{}-{}-", template.name(), workload.name()));
-        ordinal.is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())
-    };
-    import::claims_of(import::pod_spec(workload)).any(|name| name == claim)
-        || workload.array_at("spec/volumeClaimTemplates").iter().any(is_from)
-}
-
 /// The object without the fields that the cluster or a recovery has set.
 pub fn as_written(object: &Value) -> Value {
     let mut written = object.clone();
@@ -182,7 +188,7 @@ pub fn as_written(object: &Value) -> Value {
     }
     export::remove_assigned(&mut written);
     if let Some(annotations) = written.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
-        annotations.retain(|key, _| key != RECOVERED && !key.starts_with(APPLICATION_MARK));
+        annotations.retain(|key, _| key != RECOVERED && key != NAMESPACE_MARK && !key.starts_with(APPLICATION_MARK));
     }
     written
 }
@@ -234,7 +240,7 @@ pub fn substance(object: &Value) -> Value {
 
 /// Whether two forms of a workload have pods with the same spec.
 pub fn has_same_pods(one: &Value, other: &Value) -> bool {
-    import::pod_spec(&substance(one)) == import::pod_spec(&substance(other))
+    workload_needs::pod_spec(&substance(one)) == workload_needs::pod_spec(&substance(other))
 }
 
 #[derive(Clone, Debug, Default)]

@@ -19,6 +19,14 @@ pub struct PromisedData {
     pub has_all_writes: bool,
 }
 
+/// Describes what data of this time lacks.
+pub fn writes_since(time: Timestamp, now: Timestamp) -> String {
+    if is_in_future(time, now) {
+        return "the writes of an unknown time: a clock was wrong".to_owned();
+    }
+    format!("the writes of the last {:#}", SignedDuration::from_secs(now.duration_since(time).as_secs().max(1)))
+}
+
 impl PromisedData {
     pub fn of(namespace: &str, plan: &ClaimPlan) -> Self {
         let node = if plan.volume.is_empty() && !plan.is_new { String::new() } else { plan.node.clone() };
@@ -27,6 +35,10 @@ impl PromisedData {
 
     pub fn without_node(claim: &ObjectKey, source: DataSource) -> Self {
         Self { claim: claim.to_string(), source, node: String::new(), has_all_writes: false }
+    }
+
+    pub fn key(&self) -> Option<ObjectKey> {
+        self.claim.split_once('/').map(|(namespace, name)| ObjectKey::new(namespace, name))
     }
 
     pub fn origin(&self) -> String {
@@ -45,11 +57,7 @@ impl PromisedData {
     pub fn loss(&self, now: Timestamp) -> String {
         match self.source.time() {
             _ if self.has_all_writes => "nothing".to_owned(),
-            Some(time) if is_in_future(time, now) => "the writes of an unknown time: a clock was wrong".to_owned(),
-            Some(time) => {
-                let age = SignedDuration::from_secs(now.duration_since(time).as_secs().max(1));
-                format!("the writes of the last {age:#}")
-            }
+            Some(time) => writes_since(time, now),
             None if self.source == DataSource::Empty => "everything".to_owned(),
             None => "nothing".to_owned(),
         }

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 
+mod choices;
+mod copies;
 mod holds;
 
 use apimachinery::decode::decode_yaml_documents;
@@ -10,16 +12,18 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::application::Application;
-use super::changes::{ChangeHistory, ChangeScope, StatePoint};
-use super::data::DataWish;
+use super::backups::ClaimBackups;
+use super::choice::{ApplicationPast, ChosenGoal};
+use super::data::DataTarget;
 use super::goal::UndoGoal;
 use super::helm;
-use super::objects::{NAMESPACE, ObjectName, ObjectSet, RECOVERED, STOPPED};
+use super::history::{ApplicationChange, ChangeHistory, ChangeScope};
+use super::objects::{NAMESPACE, ObjectName, ObjectSet, RECOVERED, STOPPED, StatePoint};
 use super::writes::ObjectAction::{self, Create, Delete, Hold, Leave, SetBack, Stop};
 use super::writes::WritePlan;
-use crate::error::RecoveryError;
 
 const MANIFEST: &str = "---\napiVersion: v1\nkind: Service\nmetadata: {name: wiki, namespace: shop}\n\
+    ---\napiVersion: apps/v1\nkind: Deployment\nmetadata: {name: wiki}\n\
     ---\napiVersion: v1\nkind: ClusterRole\nmetadata: {name: wiki}\n";
 
 fn name(text: &str) -> ObjectName {
@@ -37,16 +41,23 @@ fn names(plan: &WritePlan, action: ObjectAction) -> String {
     Vec::from_iter(plan.objects(action).map(|it| ObjectName::of(&it.body).to_string())).join(" ")
 }
 
-/// A cluster whose history has a state after each write. The revision is the time.
+/// A cluster whose log has a step after each write. The revision is the time.
 struct Shop {
     live: ObjectSet,
     history: ChangeHistory,
+    backups: ClaimBackups,
     now: i64,
 }
 
 impl Shop {
     fn new() -> Self {
-        let mut shop = Self { live: ObjectSet::default(), history: ChangeHistory::new(ChangeScope::Cluster), now: 0 };
+        Self::with_scope(ChangeScope::Cluster)
+    }
+
+    fn with_scope(scope: ChangeScope) -> Self {
+        let history = ChangeHistory::new(scope);
+        let mut shop = Self { live: ObjectSet::default(), history, backups: ClaimBackups::default(), now: 0 };
+        shop.snapshot(1);
         shop.record(1, "pending-install");
         for object in items(&decode_yaml_documents(include_str!("shop.yaml")).unwrap()[0]) {
             shop.create(object.clone());
@@ -56,9 +67,24 @@ impl Shop {
         shop
     }
 
+    fn point(&self) -> StatePoint {
+        StatePoint { revision: self.now.cast_unsigned(), time: at(self.now) }
+    }
+
+    /// Ends a step of the log.
     fn pass(&mut self, seconds: i64) {
         self.now += seconds;
-        self.history.add_state(StatePoint { revision: self.now.cast_unsigned(), time: at(self.now) }, &self.live);
+        let known = self.history.objects();
+        let names = known.all().chain(self.live.all()).map(|(name, _)| name);
+        let changed = names.filter(|name| known.saved(name) != self.live.saved(name));
+        let updates = changed.map(|name| (name.clone(), self.live.saved(name).cloned())).collect();
+        self.history.add_log_step(self.point(), updates);
+    }
+
+    /// Adds a state without the steps that have led to it.
+    fn snapshot(&mut self, seconds: i64) {
+        self.now += seconds;
+        self.history.add_state(self.point(), &self.live);
     }
 
     fn write(&mut self, mut object: Value) {
@@ -85,9 +111,13 @@ impl Shop {
     }
 
     fn record(&mut self, revision: u32, status: &str) {
+        self.record_with(revision, status, revision);
+    }
+
+    /// A rollback has the `values` of an earlier revision.
+    fn record_with(&mut self, revision: u32, status: &str, values: u32) {
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"namespace": "shop", "labels": {"name": "wiki"}}});
-        let release =
-            json!({"version": revision, "config": revision, "manifest": MANIFEST, "info": {"status": status}});
+        let release = json!({"version": revision, "config": values, "manifest": MANIFEST, "info": {"status": status}});
         self.write(helm::encode(&secret, &release).unwrap());
     }
 
@@ -109,14 +139,22 @@ impl Shop {
     }
 
     fn listed(&self) -> Vec<String> {
-        let row = |(change, command): (&super::changes::ApplicationChange, String)| {
+        let row = |(change, command): (&ApplicationChange, String)| {
             format!("{}: {}", change.summary(), command.trim_start_matches("coracle recover "))
         };
-        self.history.open_changes().into_iter().map(row).collect()
+        self.history.undo_commands().into_iter().map(row).collect()
     }
 
-    fn goal(&self, text: &str) -> UndoGoal {
-        self.history.undo(&name(text), None).unwrap().1
+    fn past(&self, names: &str) -> ApplicationPast<'_> {
+        ApplicationPast::of(&Vec::from_iter(names.split(' ').map(name)), &self.history, &self.backups)
+    }
+
+    fn choose(&self, names: &str, id: Option<&str>) -> ChosenGoal {
+        self.past(names).choose(id).unwrap()
+    }
+
+    fn goal(&self, names: &str) -> UndoGoal {
+        self.choose(names, None).goal
     }
 
     fn plan(&self, goal: &UndoGoal, refilled: &[&str]) -> WritePlan {
@@ -158,7 +196,10 @@ fn an_uninstallation_is_one_change_and_returns_whole() {
         "storageclass/fast secret/sh.helm.release.v1.wiki.v1 pvc/wiki service/wiki clusterrole/wiki clusterrolebinding/wiki deployment/wiki"
     );
     assert_eq!([SetBack, Hold, Leave].map(|action| names(&plan, action)), ["", "", "configmap/shared"]);
-    assert_eq!(Vec::from_iter(plan.claims.iter().map(|it| (&*it.key.name, &it.wish))), [("wiki", &DataWish::Newest)]);
+    assert_eq!(
+        Vec::from_iter(plan.claims.iter().map(|it| (&*it.key.name, &it.target))),
+        [("wiki", &DataTarget::Newest)]
+    );
 }
 
 #[test]
@@ -174,12 +215,12 @@ fn a_workload_returns_with_what_was_deleted_just_before_it() {
 fn only_an_upgrade_takes_the_data_back() {
     let mut shop = Shop::new();
     shop.delete("service/orders");
-    assert_eq!(shop.goal("sts/orders").data, DataWish::Newest);
+    assert_eq!(shop.goal("sts/orders").data, DataTarget::Newest);
 
     shop.upgrade("sts/orders");
     shop.upgrade("sts/orders");
     shop.patch("sts/orders", &json!({"spec": {"replicas": 0}}));
-    assert_eq!(shop.goal("sts/orders").data, DataWish::Before(at(1002)));
+    assert_eq!(shop.goal("sts/orders").data, DataTarget::Before(at(1002)));
     assert_eq!(
         shop.listed(),
         [
@@ -188,7 +229,7 @@ fn only_an_upgrade_takes_the_data_back() {
             "service/orders deleted: -n shop statefulset/orders --version 1000"
         ]
     );
-    assert_eq!(shop.history.undo(&name("sts/orders"), Some("1000")).unwrap().1.data, DataWish::Before(at(1001)));
+    assert_eq!(shop.choose("sts/orders", Some("1000")).goal.data, DataTarget::Before(at(1000)));
 }
 
 #[test]
@@ -198,7 +239,7 @@ fn after_a_rollback_the_undo_takes_the_data_from_before_the_upgrade() {
     shop.pass(600);
     shop.patch("sts/orders", &json!({"spec": {"template": {"spec": {"hostname": "one"}}}}));
     let goal = shop.goal("sts/orders");
-    assert_eq!((&*names(&shop.plan(&goal, &[]), SetBack), goal.data), ("", DataWish::Before(at(1000))));
+    assert_eq!((&*names(&shop.plan(&goal, &[]), SetBack), goal.data), ("", DataTarget::Before(at(1000))));
     assert_eq!(
         shop.listed(),
         ["upgraded: -n shop statefulset/orders --version 1601", "upgraded: -n shop statefulset/orders"]
@@ -214,11 +255,11 @@ fn a_second_attempt_at_an_upgrade_is_no_rollback() {
     }
     let goal = shop.goal("sts/orders");
     assert_eq!(names(&shop.plan(&goal, &[]), SetBack), "statefulset/orders");
-    assert_eq!(goal.data, DataWish::Before(at(shop.now - 1)));
+    assert_eq!(goal.data, DataTarget::Before(at(shop.now - 1)));
 }
 
 #[test]
-fn the_writes_of_a_recovery_are_no_change_to_undo() {
+fn the_writes_of_a_recovery_are_one_change_that_only_its_id_undoes() {
     let mut shop = Shop::new();
     let mark = |value: Value| json!({"metadata": {"annotations": {name("release/wiki").recovery_mark(): value}}});
     let upgrade = |shop: &mut Shop, revision| {
@@ -229,18 +270,20 @@ fn the_writes_of_a_recovery_are_no_change_to_undo() {
     let good = shop.live.get(&name("deployment/wiki")).unwrap().clone();
     upgrade(&mut shop, 2);
 
-    shop.patch("/namespace/shop", &mark("{}".into()));
+    shop.patch("/namespace/shop", &mark(r#"{"command": "coracle recover -n shop release/wiki"}"#.into()));
     shop.record(3, "deployed");
     shop.write(good);
     shop.patch("/namespace/shop", &mark(Value::Null));
     let recovered = shop.now;
+    assert_eq!(shop.goal("release/wiki").data, DataTarget::Before(at(1000)));
     upgrade(&mut shop, 4);
 
-    assert_eq!(shop.goal("release/wiki").data, DataWish::Before(at(recovered)));
+    assert_eq!(shop.goal("release/wiki").data, DataTarget::Before(at(recovered)));
     assert_eq!(
         shop.listed(),
         [
             "upgraded from revision 3: -n shop release/wiki",
+            "recovered: -n shop release/wiki --version 1004",
             "upgraded from revision 1: -n shop release/wiki --version 1000"
         ]
     );
@@ -252,7 +295,7 @@ fn the_undo_of_a_part_names_its_release() {
     let part = Application::find(&shop.live, &name("deployment/wiki")).unwrap();
     shop.upgrade("deployment/wiki");
 
-    let notes = shop.plan(&UndoGoal::new(part, at(1000), DataWish::Before(at(1000))), &[]).notes;
+    let notes = shop.plan(&UndoGoal::new(part, at(1000), DataTarget::Before(at(1000))), &[]).notes;
     assert!(matches!(&notes[..], [only] if only.contains("`coracle recover -n shop release/wiki`")), "{notes:?}");
     assert_eq!(shop.plan(&shop.goal("release/wiki"), &[]).notes, [""; 0]);
 }
@@ -263,7 +306,7 @@ fn between_two_snapshots_the_object_dates_its_change() {
     shop.now = 9000;
     let spec = json!({"template": {"spec": {"hostname": "two"}}});
     shop.patch("sts/orders", &json!({"metadata": {"managedFields": [{"time": at(5000).to_string()}]}, "spec": spec}));
-    assert_eq!(shop.goal("sts/orders").data, DataWish::Before(at(5000)));
+    assert_eq!(shop.goal("sts/orders").data, DataTarget::Before(at(5000)));
 }
 
 #[test]
@@ -282,7 +325,7 @@ fn an_upgrade_of_a_release_is_rolled_back_from_before_its_hooks() {
 
     let goal = shop.goal("release/wiki");
     let plan = shop.plan(&goal, &["wiki"]);
-    assert_eq!(goal.data, DataWish::Before(at(1000)));
+    assert_eq!(goal.data, DataTarget::Before(at(1000)));
     assert_eq!(names(&plan, SetBack), "secret/sh.helm.release.v1.wiki.v2 deployment/wiki");
     assert_eq!(
         [Delete, Hold, Stop].map(|action| names(&plan, action)),
@@ -302,7 +345,7 @@ fn an_upgrade_of_a_release_is_rolled_back_from_before_its_hooks() {
 fn a_second_run_starts_what_the_first_has_stopped() {
     let mut shop = Shop::new();
     let whole = Application::find(&shop.live, &ObjectName::new("", NAMESPACE, "shop")).unwrap();
-    let goal = UndoGoal::new(whole, at(1000), DataWish::Before(at(1000)));
+    let goal = UndoGoal::new(whole, at(1000), DataTarget::Before(at(1000)));
     let stop = import::switch::stop_patch_with(shop.live.get(&name("sts/orders")).unwrap(), STOPPED).unwrap();
     shop.patch("sts/orders", &stop);
 
@@ -312,31 +355,14 @@ fn a_second_run_starts_what_the_first_has_stopped() {
 }
 
 #[test]
-fn a_recovered_application_has_nothing_to_undo_until_it_changes() {
+fn the_changes_of_a_recovered_application_stay_in_the_list() {
     let mut shop = Shop::new();
     shop.upgrade("sts/orders");
     let digest = Application::find(&shop.live, &name("sts/orders")).unwrap().digest();
     shop.patch("sts/orders", &json!({"metadata": {"annotations": {RECOVERED: digest}}}));
-    assert_eq!(shop.listed(), [""; 0]);
+    assert_eq!(shop.listed(), ["upgraded: -n shop statefulset/orders --version 1000"]);
     shop.delete("service/orders");
     assert_eq!(shop.listed()[0], "service/orders deleted: -n shop statefulset/orders");
-}
-
-#[test]
-fn a_copy_takes_nothing_from_its_original() {
-    let mut shop = Shop::new();
-    let wiki = Application::find(&shop.live, &name("release/wiki")).unwrap();
-    let mut goal = UndoGoal::new(wiki.clone(), at(1000), DataWish::Newest);
-    assert_eq!(goal.copy_into("trial", &shop.live, false).unwrap().len(), 2);
-
-    for (action, object) in shop.plan(&goal, &[]).steps {
-        let text = helm::decode(&object.body).unwrap_or_else(|| object.body.clone()).to_string();
-        assert!(action == Create && text.contains("trial"), "{text}");
-        assert!(!["\"shop", "ClusterRole", "30080", "10.43", "pvc-1"].iter().any(|part| text.contains(part)), "{text}");
-        shop.write(object.body);
-    }
-    let again = UndoGoal::new(wiki, at(1000), DataWish::Newest).copy_into("trial", &shop.live, false);
-    assert!(matches!(again, Err(RecoveryError::Occupied(_))));
 }
 
 #[test]
@@ -363,7 +389,7 @@ fn another_namespace_cannot_join_a_release() {
     forged["spec"]["template"]["spec"]["hostname"] = "two".into();
     shop.write(forged);
 
-    assert!(shop.history.undo(&name("release/wiki"), None).is_none());
+    assert!(shop.past("release/wiki").choose(None).is_none());
     assert_eq!(Application::find(&shop.live, &name("release/wiki")).unwrap().objects.within("other").count(), 0);
 }
 
@@ -371,11 +397,14 @@ fn another_namespace_cannot_join_a_release() {
 fn the_plan_of_a_namespace_names_the_cluster_wide_objects_that_it_creates() {
     let mut shop = Shop::new();
     let whole = Application::find(&shop.live, &name("/namespace/shop")).unwrap();
-    shop.delete("/clusterrolebinding/wiki /storageclass/unused");
+    shop.delete("/clusterrolebinding/wiki /storageclass/unused secret/sh.helm.release.v1.wiki.v1");
     shop.patch("/clusterrole/wiki", &json!({"rules": []}));
 
-    let plan = shop.plan(&UndoGoal::new(whole, at(1000), DataWish::Newest), &[]);
-    assert_eq!([Create, SetBack].map(|action| names(&plan, action)), ["clusterrolebinding/wiki", ""]);
+    let plan = shop.plan(&UndoGoal::new(whole, at(1000), DataTarget::Newest), &[]);
+    assert_eq!(
+        [Create, SetBack].map(|action| names(&plan, action)),
+        ["secret/sh.helm.release.v1.wiki.v1 clusterrolebinding/wiki", ""]
+    );
 }
 
 #[test]

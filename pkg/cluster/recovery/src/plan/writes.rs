@@ -12,14 +12,14 @@ use volume_api::volume::{LocalVolume, OPERATION};
 use volume_binding::SELECTED_NODE;
 
 use super::application::{Application, anchor};
-use super::data::{DataRequest, DataWish, WantedClaim};
+use super::data::{DataRequest, DataTarget, WantedClaim};
 use super::goal::UndoGoal;
-use super::helm;
 use super::needs::NeedGraph;
 use super::objects::{
-    CLAIM, DEFINITION, NAMESPACE, ObjectName, ObjectSet, RELEASE, VOLUME, annotation, as_written, contents, created,
-    group_of, kind_of, remove_annotation, uses_claim,
+    CLAIM, DEFINITION, NAMESPACE, ObjectName, ObjectSet, VOLUME, annotation, as_written, contents, created, group_of,
+    kind_of, remove_annotation, uses_claim,
 };
+use super::{helm, permissions};
 use crate::error::RecoveryError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,12 +42,16 @@ pub enum ObjectAction {
 pub struct WritePlan {
     /// In the order of creation. A workload that is held has a second entry for that.
     pub steps: Vec<(ObjectAction, ImportedObject)>,
+    /// The objects among those to set back that are deleted and created again, because the changed fields are immutable.
+    pub recreated: BTreeSet<ObjectName>,
     pub claims: Vec<WantedClaim>,
     /// No new pod mounts these until the objects are back.
     pub held: Vec<LocalVolume>,
     /// The present UID of each saved owner that exists.
     pub uids: HashMap<String, String>,
     pub notes: Vec<String>,
+    /// The writes that the dry run has shown to fail, each with its reason.
+    pub refusals: Vec<String>,
     /// The goal is a whole namespace.
     pub covers_namespace: bool,
 }
@@ -55,7 +59,7 @@ pub struct WritePlan {
 impl WritePlan {
     pub fn of(goal: &UndoGoal, live: &ObjectSet) -> Result<Self, RecoveryError> {
         let application = &goal.application;
-        let present = Application::find(live, &application.name);
+        let present = Application::find_existing(live, &Vec::from_iter(application.names().cloned()));
         let shared = shared_now(application, present.as_ref(), live);
         let mut plan = Self { covers_namespace: application.name.kind == NAMESPACE, ..Self::default() };
         let rolled_back = plan.roll_releases_back(goal, live)?;
@@ -76,26 +80,26 @@ impl WritePlan {
                 Some(_) => ObjectAction::Leave,
             };
 
+            let is_written = matches!(action, ObjectAction::Create | ObjectAction::SetBack);
+            if is_written && permissions::returns_only_by_name(goal, live, name, object) {
+                plan.note_permission(goal, name);
+                continue;
+            }
+
             let mut prepared = prepare(&saved.plural, object, &application.objects);
             if name.kind == CLAIM {
                 plan.add_claim(goal, live, &mut prepared, is_own);
             }
             plan.find_owners(object, live, goal.copied_from.is_none());
             let is_unfinished = current.is_some_and(import::managers::is_unfinished);
-            if is_own || action != ObjectAction::Keep || is_unfinished || *name == application.name {
+            if is_own || action != ObjectAction::Keep || is_unfinished || application.has_name(name) {
                 plan.steps.push((action, prepared));
             }
         }
 
-        if application.name.kind == CLAIM && plan.claims.is_empty() {
-            let key = ObjectKey::new(&application.name.namespace, &application.name.name);
-            plan.claims.push(WantedClaim {
-                copied_from: goal.copied_from.clone(),
-                ..WantedClaim::new(key, goal.data.clone())
-            });
-        }
-        if let (RELEASE, true, Some(present)) = (application.name.kind.as_str(), goal.sets_back, &present) {
-            plan.delete_additions(goal, present);
+        plan.add_unknown_claims(goal);
+        if let Some(present) = present.filter(|_| goal.sets_back) {
+            plan.delete_additions(goal, &present);
         }
         plan.note_release(application, live);
         plan.steps.sort_by_key(|(_, object)| export::apply_order(built_in_kind(&object.body)));
@@ -114,10 +118,12 @@ impl WritePlan {
                 continue;
             };
             let present = helm::records(live, &release);
-            if present.iter().all(|record| helm::revision(record) <= helm::revision(last)) {
+            let is_as_saved = |now| helm::revision(now) <= helm::revision(last) && !is_reinstalled(now, saved);
+            if helm::last_record(live, &release).is_none_or(is_as_saved) {
                 continue;
             }
 
+            let last = helm::deployed_record(saved, &release).unwrap_or(last);
             for record in
                 helm::roll_back(last, &present).ok_or_else(|| RecoveryError::HelmRecord(release.to_string()))?
             {
@@ -128,6 +134,24 @@ impl WritePlan {
             rolled_back.push(release);
         }
         Ok(rolled_back)
+    }
+
+    /// Adds the named PVCs whose objects no state has. Their backups describe them.
+    fn add_unknown_claims(&mut self, goal: &UndoGoal) {
+        for name in goal.application.names().filter(|name| name.kind == CLAIM && !goal.application.objects.has(name)) {
+            let claim = WantedClaim::new(ObjectKey::new(&name.namespace, &name.name), goal.data.clone());
+            self.claims.push(WantedClaim { copied_from: goal.copied_from.clone(), ..claim });
+        }
+    }
+
+    fn note_permission(&mut self, goal: &UndoGoal, name: &ObjectName) {
+        let named = ObjectName { namespace: goal.application.namespace().to_owned(), ..name.clone() };
+        let remedy = match name.namespace.is_empty() {
+            true => "`coracle snapshot export` prints it".to_owned(),
+            false => format!("`{}` brings it back", named.command()),
+        };
+        self.notes
+            .push(format!("{name} does not return, because its permission may have been revoked on purpose; {remedy}"));
     }
 
     /// An object of a copy must not end with the owner of its original, nor with a namesake.
@@ -145,7 +169,7 @@ impl WritePlan {
         let name = ObjectName::of(saved);
         let current = live.get(&name);
         if current.is_some() && !is_own && goal.copied_from.is_none() {
-            if let DataWish::Before(time) = goal.data {
+            if let DataTarget::Before(time) = goal.data {
                 let command = format!("{} --to {time}", name.command());
                 self.notes.push(format!("{name} keeps its data, because others use it too; `{command}` takes it back"));
             }
@@ -163,9 +187,9 @@ impl WritePlan {
         let is_replaced = current.is_none_or(|current| current.uid() != saved.uid());
         self.claims.push(WantedClaim {
             key: ObjectKey::new(&name.namespace, &name.name),
-            wish: goal.data.clone(),
+            target: goal.data.clone(),
             had_volume: !volume.name.is_empty() || goal.copied_from.is_some(),
-            takes_earlier_volume: name == goal.application.name
+            takes_earlier_volume: goal.application.has_name(&name)
                 || is_replaced && goal.application.name.kind != NAMESPACE,
             volume: volume.name,
             is_retained,
@@ -173,13 +197,19 @@ impl WritePlan {
         });
     }
 
-    /// Helm would never remove them, because the manifest of the recovered revision does not name them.
+    /// Deletes the objects that later revisions have added. Helm would never remove them, because the manifest of the
+    /// recovered revision does not name them.
     fn delete_additions(&mut self, goal: &UndoGoal, present: &Application) {
         for (name, saved) in present.objects.all().filter(|(name, _)| !goal.application.objects.has(name)) {
             let object = &saved.object;
             let is_installed =
-                helm::release_of(object).as_ref() == Some(&present.name) && controller_of(object).is_none();
+                helm::release_of(object).is_some_and(|it| present.has_name(&it)) && controller_of(object).is_none();
             if !is_installed || helm::is_record(object) || object.is_deleting() {
+                continue;
+            }
+            if goal.application.installs(name) {
+                self.notes
+                    .push(format!("{name} was missing at that time, although its release has it, and stays as it is"));
                 continue;
             }
 
@@ -195,15 +225,17 @@ impl WritePlan {
         }
     }
 
-    /// Helm's next upgrade would bring the later version of a part of its release back.
+    /// Warns if the user has named only a part of a release, because Helm's next upgrade brings the later version back.
     fn note_release(&mut self, application: &Application, live: &ObjectSet) {
-        let name = &application.name;
-        let release = application.release().filter(|release| anchor(live, release).is_some());
-        if let Some(release) = release.filter(|_| self.does(ObjectAction::SetBack, name)) {
-            let command = release.command();
-            self.notes.push(format!(
-                "Helm keeps its later values for {name}; after a `helm upgrade`, run `{command}` instead"
-            ));
+        for name in application.names() {
+            let release = application.objects.get(name).and_then(helm::release_of);
+            let release = release.filter(|release| anchor(live, release).is_some() && !application.has_name(release));
+            if let Some(release) = release.filter(|_| self.does(ObjectAction::SetBack, name)) {
+                let command = release.command();
+                self.notes.push(format!(
+                    "Helm keeps its later values for {name}; after a `helm upgrade`, run `{command}` instead"
+                ));
+            }
         }
     }
 
@@ -230,6 +262,11 @@ impl WritePlan {
     }
 }
 
+/// Whether a live record belongs to another installation than the saved record of the same revision.
+fn is_reinstalled(record: &Value, saved: &ObjectSet) -> bool {
+    saved.get(&ObjectName::of(record)).is_none_or(|saved| !helm::has_same_contents(record, saved))
+}
+
 /// The objects of the application that others use or manage by now.
 fn shared_now(application: &Application, present: Option<&Application>, live: &ObjectSet) -> BTreeSet<ObjectName> {
     if application.name.kind == NAMESPACE {
@@ -243,13 +280,13 @@ fn shared_now(application: &Application, present: Option<&Application>, live: &O
 
     let is_shared = |name: &&ObjectName| {
         let release = application.objects.get(name).and_then(helm::release_of);
-        let is_installed = release.as_ref() == Some(&application.name) && name.kind != CLAIM;
+        let is_installed = release.as_ref().is_some_and(|it| application.has_name(it)) && name.kind != CLAIM;
         live.get(name)
             .and_then(helm::release_of)
-            .is_some_and(|other| other != application.name && Some(other) != release)
+            .is_some_and(|other| !application.has_name(&other) && Some(other) != release)
             || used.contains(name) && !is_installed
     };
-    application.own.iter().filter(|name| **name != application.name).filter(is_shared).cloned().collect()
+    application.own.iter().filter(|name| !application.has_name(name)).filter(is_shared).cloned().collect()
 }
 
 fn deleting(object: &Value, live: &ObjectSet) -> RecoveryError {

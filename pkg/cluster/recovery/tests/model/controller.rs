@@ -46,6 +46,7 @@ impl World {
             volumes: store.volumes.clone(),
             claims: store.claims.clone(),
             users: vec![user],
+            storage_users: self.storage_users.clone(),
             ..ClusterFacts::default()
         }
     }
@@ -66,6 +67,7 @@ impl World {
             is_cordoned,
             repels_pods: is_cordoned,
             affinity: affinity(name),
+            traits: Default::default(),
             permits: self.store.pod.iter().filter(|pod| pod.node == name).map(|pod| pod.uid.clone()).collect(),
             are_permits_current: true,
             run: self.machines[name].run.to_string(),
@@ -89,6 +91,11 @@ impl World {
             let mut facts = self.facts();
             if operation::is_planning(&object) {
                 facts.backups = self.listing();
+            }
+            // Like the controller, the model reads this list only if the plan asks for it.
+            let storage_users = std::mem::take(&mut facts.storage_users);
+            if !storage_users.is_empty() && operation::needs_storage_users(&facts, &object) {
+                facts.storage_users = storage_users;
             }
             let needs_bucket = object.status.step == OperationStep::Planning
                 && matches!(object.spec.action, OperationAction::Restore | OperationAction::Recover);
@@ -170,7 +177,7 @@ impl World {
             Effect::WriteVolume(volume) => self.write_volume(*volume),
             Effect::WriteClaim(mut claim) => {
                 self.stored(&mut claim.metadata);
-                self.store.claims.retain(|other| other.name() != claim.name());
+                self.store.claims.retain(|other| ObjectKey::of(other) != ObjectKey::of(&*claim));
                 self.store.claims.push(*claim);
             }
             Effect::WriteStatus(status) if *status == object.unwrap().status => {}
@@ -279,6 +286,11 @@ impl World {
                 self.machine(&job.node).unpack(&task.location, task.time, writes, task.stamp.clone());
             }
             task => outcome.found = self.machine(&job.node).run(task, time)?,
+        }
+        if job.deletes_pods && self.bug == Some(PlantedBug::ConfusesNamespaces) {
+            let suffix = format!("_{}", job.volume.claim.name);
+            let is_namesake = |it: &Directory| it.location.directory.to_string_lossy().ends_with(&suffix);
+            self.machine(&job.node).directories.retain(|it| it.location.volume == *name || !is_namesake(it));
         }
         self.next_id();
         Ok(outcome)

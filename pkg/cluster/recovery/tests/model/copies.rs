@@ -97,6 +97,7 @@ impl World {
             epoch: 0,
             counter,
             is_requested: self.random.random_bool(0.15),
+            occasion: None,
         };
         let label = (self.bug != Some(PlantedBug::IgnoresLines)).then_some(label);
         for (volume, writes) in volumes.iter().zip(writes) {
@@ -188,6 +189,8 @@ impl World {
             version: volume.record.version.clone(),
             beginning: volume.record.beginning.clone(),
             neighbours: None,
+            objects: None,
+            occasion: None,
             counter: dated.label.as_ref().and_then(|label| label.counter),
         };
         BackupEntry {

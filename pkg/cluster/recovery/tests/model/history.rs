@@ -111,6 +111,8 @@ impl World {
                 self.check_way_back();
             } else if self.counter.is_multiple_of(13) {
                 self.check_undo();
+            } else if self.counter.is_multiple_of(11) {
+                self.check_neighbours();
             }
         }
 
@@ -136,7 +138,7 @@ impl World {
         self.request(OperationAction::Recover, |spec| spec.machine_is_off = true);
     }
 
-    fn go_back(&mut self, node: &str) {
+    pub fn go_back(&mut self, node: &str) {
         let time = self.backups.choose(&mut self.random).map(|backup| backup.entry.time);
         let node = self.random.random_bool(0.3).then(|| node.to_owned());
         self.request(OperationAction::Restore, |spec| (spec.time, spec.node, spec.replace) = (time, node, true));

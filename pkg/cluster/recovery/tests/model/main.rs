@@ -1,5 +1,6 @@
 //! Plays seeded histories of one application with two claims against the real plans, the real mount gate, and the real rules for
 //! timelines and retention. The store, the clocks, the disks, the jobs and the bucket are simulated. [`rules`] judges.
+//! [`neighbours`] adds other namespaces.
 //!
 //! `SEED=1-10000` chooses the seeds, and `MODEL_TRACE=1` prints each step.
 
@@ -12,6 +13,7 @@ mod coverage;
 mod history;
 mod kubernetes;
 mod machine;
+mod neighbours;
 mod restored_disk_cases;
 mod restored_disks;
 mod rules;
@@ -43,7 +45,8 @@ fn no_history_loses_data_silently() {
         let findings = ["VolumeMissing", "VolumeHasTwoVersions", "VolumeSetAside", "green", "undo", "hold"];
         let undone = ["backup", "standby", "set-aside", "directory"];
         let restored = ["newer standby copy", "newer backup", "only older data"];
-        for reason in operations.into_iter().chain(findings).chain(undone).chain(restored) {
+        let all = operations.into_iter().chain(findings).chain(undone).chain(restored);
+        for reason in all.chain(neighbours::OUTCOMES) {
             assert!(seen.contains(reason), "no history has come to {reason}");
         }
     }
@@ -62,6 +65,9 @@ fn each_rule_finds_a_planted_bug() {
         (PlantedBug::OverlooksNewKey, Rule::GreenIsRecoverable),
         (PlantedBug::OverlooksSetAside, Rule::RestoreCanBeUndone),
         (PlantedBug::KeepsNoTimeline, Rule::NoCopyReplacesNewerData),
+        (PlantedBug::ListsOnlyOwnVolumes, Rule::SharedDirectoryStays),
+        (PlantedBug::CopiesPodsUnchanged, Rule::CopyLeavesOriginalAlone),
+        (PlantedBug::ConfusesNamespaces, Rule::OtherNamespaceKeepsItsBytes),
     ] {
         let breaks = |seed| World::new(seed, Some(bug)).play().broken.iter().any(|(broken, _)| *broken == rule);
         assert!((1..=1000).any(breaks), "{rule:?} holds in spite of {bug:?}");

@@ -3,8 +3,9 @@
 
 use client::Cached as _;
 use rand::Rng as _;
-use recovery::plan::changes::{ChangeHistory, ChangeScope, StatePoint};
-use recovery::plan::data::DataPlan;
+use recovery::plan::application::Application;
+use recovery::plan::data::{DataPlan, DataTarget};
+use recovery::plan::goal::UndoGoal;
 use recovery::plan::objects::{ObjectName, ObjectSet, contents};
 use recovery::plan::writes::{ObjectAction, WritePlan};
 use serde_json::{Value, json};
@@ -37,13 +38,17 @@ impl World {
             let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata(name, version), "data": {"v": version}});
             objects.add("configmaps", map);
         }
+        self.add_storage(&mut objects);
+        objects
+    }
+
+    pub fn add_storage(&self, objects: &mut ObjectSet) {
         for claim in &self.store.claims {
             objects.add("persistentvolumeclaims", serde_json::to_value(claim).unwrap());
         }
         for volume in &self.store.volumes {
             objects.add("persistentvolumes", serde_json::to_value(volume.to_object().unwrap()).unwrap());
         }
-        objects
     }
 
     /// The rule: an undo changes nothing that it did not name.
@@ -65,8 +70,7 @@ impl World {
         let mut volumes = self.green().filter(|_| self.running.is_some())?;
         let wiki = name("deployment", "wiki");
         let before = self.two_applications(1, &["log"]);
-        let mut history = ChangeHistory::new(ChangeScope::Cluster);
-        history.add_state(StatePoint { revision: 1, time: self.leader_clock() }, &before);
+        let time = self.leader_clock();
         self.pass(5);
         self.write();
         self.back_up(0.0);
@@ -85,11 +89,12 @@ impl World {
         if is_deleted {
             live.set(wiki.clone(), None);
         }
-        history.add_state(StatePoint { revision: 2, time: self.leader_clock() }, &live);
+        let target = if is_deleted { DataTarget::Newest } else { DataTarget::Before(time) };
+        let goal = UndoGoal::new(Application::find(&before, &wiki).unwrap(), time, target);
 
         volumes.retain(|volume| neighbours_claims.contains(&&*volume.claim.name));
         let rows = volumes.iter().map(|volume| self.data_of(&volume.name).cloned()).collect::<Option<Vec<_>>>()?;
-        let after = self.undo(&history, &wiki, &live)?;
+        let after = self.undo(&goal, &live)?;
 
         let mut faults = Vec::new();
         for (volume, rows) in volumes.iter().zip(rows) {
@@ -114,14 +119,14 @@ impl World {
     }
 
     /// Returns the objects afterwards, unless the plan refuses.
-    fn undo(&mut self, history: &ChangeHistory, name: &ObjectName, live: &ObjectSet) -> Option<ObjectSet> {
-        let (_, goal) = history.undo(name, None).unwrap();
-        let mut writes = WritePlan::of(&goal, live).unwrap();
+    fn undo(&mut self, goal: &UndoGoal, live: &ObjectSet) -> Option<ObjectSet> {
+        let name = &goal.application.name;
+        let mut writes = WritePlan::of(goal, live).unwrap();
         let mut request = writes.data_request("1", false);
         request.alone &= self.bug != Some(PlantedBug::UndoTakesPartners);
         let data = DataPlan::of(&ClusterFacts { backups: self.listing(), ..self.facts() }, &request, &[]);
         data.check_refusals().ok()?;
-        writes.hold_workloads(&goal, live, &data.refilled());
+        writes.hold_workloads(goal, live, &data.refilled());
 
         // Like that of an operator, the pod's controller goes on.
         let pod = |world: &Self| world.running.as_ref().map(|(pod, _)| pod.uid.clone());

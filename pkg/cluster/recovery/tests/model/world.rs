@@ -15,6 +15,7 @@ use volume_api::timelines::{DatedBackup, TimelineLabel, TimelineView};
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::VolumeOperation;
 use volume_plan::PodFacts;
+use workload_needs::StorageUsers;
 
 use crate::machine::{Machine, Writes};
 use crate::restored_disks::DiskImages;
@@ -33,6 +34,9 @@ pub enum Rule {
     UndoChangesOnlyWhatItNames,
     NoPodStartsBeforeItsObjects,
     RestoreCanBeUndone,
+    SharedDirectoryStays,
+    CopyLeavesOriginalAlone,
+    OtherNamespaceKeepsItsBytes,
     /// The controller comes to rest, and a person can always get the application running again.
     ClusterHeals,
 }
@@ -49,6 +53,11 @@ pub enum PlantedBug {
     OverlooksSetAside,
     /// As in version 0.5.0.
     KeepsNoTimeline,
+    /// As in version 0.5.0.
+    ListsOnlyOwnVolumes,
+    /// As in version 0.5.0.
+    CopiesPodsUnchanged,
+    ConfusesNamespaces,
 }
 
 /// The contents of a snapshot.
@@ -94,6 +103,8 @@ pub struct World {
     /// The source of IDs, resource versions and writes.
     pub counter: u64,
     pub store: Store,
+    /// Empty until a neighbour comes.
+    pub storage_users: StorageUsers,
     pub controller_started: Timestamp,
     pub snapshots: Vec<Rc<Store>>,
     pub machines: BTreeMap<String, Machine>,
@@ -144,6 +155,7 @@ impl World {
                 timeline: TimelineLabel { id: "c0".into(), ..TimelineLabel::default() },
                 ..Store::default()
             },
+            storage_users: StorageUsers::default(),
             controller_started: now,
             snapshots: Vec::new(),
             machines: NODES.map(|name| (name.to_owned(), Machine::default())).into(),

@@ -81,6 +81,8 @@ fn recorded_backup(facts: &ClusterFacts, volume: &LocalVolume) -> Option<BackupE
         is_fallback: false,
         counter: last.counter,
         born: None,
+        objects: None,
+        occasion: None,
     };
     Some(BackupEntry {
         repository: volume.repository(),

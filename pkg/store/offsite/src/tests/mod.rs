@@ -58,6 +58,7 @@ impl World {
             pki: pki::Pki::load_or_create(&server.join("tls"), &pki::PkiOptions::default()).unwrap(),
             token: server.join("token"),
             directory: directory.path().join("snapshots"),
+            disk: None,
             node: "n".to_owned(),
             settings: Default::default(),
             uploads: true,

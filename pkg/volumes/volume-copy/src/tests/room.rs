@@ -80,3 +80,55 @@ fn only_a_backup_with_a_higher_counter_stands_in_for_the_last_one() {
     repository.delete(third.time).unwrap();
     assert!(repository.has_files_for(&first).unwrap() && !repository.has_files_for(&second).unwrap());
 }
+
+/// A bucket with a quota, which refuses even a lock while it is exceeded.
+struct QuotaFiles {
+    directory: PathBuf,
+    quota: u64,
+}
+
+impl QuotaFiles {
+    fn used(&self) -> u64 {
+        let list =
+            |kind| directory_request(&self.directory, &FileRequest::new("v", kind, "", FileAction::List)).unwrap();
+        [FileKind::Pack, FileKind::Index].into_iter().flat_map(|kind| list(kind).files).map(|(_, size)| size).sum()
+    }
+}
+
+impl RepositoryFiles for QuotaFiles {
+    fn request(&self, request: FileRequest) -> FileResult {
+        if request.action == FileAction::Write && self.used() + request.contents.len() as u64 > self.quota {
+            return Err(FileError::Failed(NO_SPACE.to_owned()));
+        }
+        directory_request(&self.directory, &request)
+    }
+}
+
+#[test]
+fn a_deletion_frees_its_room_at_once_however_full_the_place_is() {
+    const FILE: usize = 600_000;
+    // The first copy has a pack of its own. The second one shares its pack with the third, which stays.
+    for (quota, freed_files) in [(100 * FILE, 2), (3 * FILE, 1), (FILE * 5 / 2, 1)] {
+        let nodes = Nodes { hot_for: Duration::ZERO, ..Nodes::new() };
+        let mut rng = StdRng::seed_from_u64(1);
+        fs::write(nodes.file("db"), noise(&mut rng, FILE)).unwrap();
+        let first = nodes.save();
+        fs::write(nodes.file("db"), noise(&mut rng, FILE)).unwrap();
+        fs::write(nodes.file("kept"), noise(&mut rng, FILE)).unwrap();
+        let second = nodes.save();
+        fs::remove_file(nodes.file("db")).unwrap();
+        let third = nodes.save();
+
+        let files = Arc::new(QuotaFiles { directory: nodes.files.directory.clone(), quota: quota as u64 });
+        let locked = crate::ExclusiveRepository::take(files.clone(), "v", &Password::of_nodes()).unwrap();
+        locked.delete(first).unwrap();
+        locked.delete(second).unwrap();
+        assert_eq!(locked.prune().unwrap() as usize / FILE, freed_files, "with a quota of {quota}");
+        assert!(crate::ExclusiveRepository::take(files, "v", &Password::of_nodes()).is_err());
+
+        drop(locked);
+        assert!(nodes.stored("locks").is_empty());
+        assert!(nodes.repository().has_files_for(&CompleteCopy { time: third, ..CompleteCopy::default() }).unwrap());
+        nodes.repository().verify(third, drop).unwrap();
+    }
+}

@@ -3,6 +3,7 @@
 pub mod timelines;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use client::ObjectKey;
 use jiff::Timestamp;
@@ -209,6 +210,14 @@ pub(crate) fn common_standby<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolum
 pub fn claim_of(facts: &ClusterFacts, held: &HeldData) -> ObjectKey {
     let stamped = held.stamp.as_ref().map(|stamp| ObjectKey::new(&stamp.claim.namespace, &stamp.claim.name));
     facts.volume(&held.location.volume).map(|volume| volume.claim.clone()).or(stamped).unwrap_or_default()
+}
+
+pub fn path_of(held: &HeldData) -> PathBuf {
+    match &held.role {
+        DataRole::Live => held.location.path(),
+        DataRole::Copy { .. } => held.location.copies(),
+        DataRole::SetAside { id, .. } => held.location.set_aside(id),
+    }
 }
 
 /// The data of volumes that the cluster does not have, each with the name of its node.

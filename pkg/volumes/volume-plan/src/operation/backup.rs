@@ -22,7 +22,7 @@ pub fn next(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
             continue;
         }
 
-        let excluded = "it has opted out of backups";
+        let excluded = &*format!("it {}", record.exclusion());
         plan.message = match (&record.backup.failure, &record.backup.last) {
             _ if record.backup_request.is_some() => return Vec::new(),
             _ if record.is_excluded && operation.spec.claims.contains(&plan.claim) => return fail(excluded),

@@ -20,7 +20,7 @@ use volume_api::volume_operation::{
 use crate::disks::{self, DataVerdict};
 use crate::effect::{Effect, PlannedJob};
 use crate::facts::ClusterFacts;
-use crate::resolve::{recovery, require_stoppable, stops_pods};
+use crate::resolve::{recovery, replaces_data, require_stoppable, resolve, stops_pods};
 
 /// Enough for a restart of Coracle, or the reboot of a small machine.
 const INTERRUPTION_PATIENCE: Duration = Duration::from_secs(120);
@@ -34,6 +34,17 @@ const WARNINGS_MAX: usize = 100;
 /// operation's own volumes, with their claims and pods.
 pub fn is_planning(operation: &VolumeOperation) -> bool {
     operation.status.step <= OperationStep::Preparing
+}
+
+/// Whether the next step needs [`ClusterFacts::storage_users`], given all other facts. That list is costly to read, and a
+/// promotion or a recovery after a loss must not depend on it.
+pub fn needs_storage_users(facts: &ClusterFacts, operation: &VolumeOperation) -> bool {
+    let plans = match operation.status.step {
+        OperationStep::Planning => resolve(facts, operation.namespace(), &operation.spec).unwrap_or_default(),
+        OperationStep::Copying => operation.status.claims.clone(),
+        _ => Vec::new(),
+    };
+    plans.iter().any(|plan| replaces_data(facts, plan))
 }
 
 /// Whether a person has asked for a rollback, and it is not too late for that.

@@ -17,7 +17,7 @@ use crate::disks::{self, DataVerdict, StandbyCopy, common_standby};
 use crate::facts::ClusterFacts;
 use crate::objects::volume_name;
 pub use crate::refusal::Refusal;
-use crate::{hand_written, last_backup};
+use crate::{hand_written, last_backup, sharing};
 
 /// Operations in this namespace may name any released volume, because the namespace of its claim may be gone.
 pub(crate) const SYSTEM_NAMESPACE: &str = "kube-system";
@@ -236,16 +236,22 @@ pub(crate) fn stops_pods(plan: &ClaimPlan, from: &str) -> bool {
     plan.source != DataSource::Unchanged && !(plan.source == DataSource::Directory && plan.node == from)
 }
 
-/// Fails if the end of the volume's pods would be for good, or cannot be confirmed.
+/// Whether the plan takes away a directory that has the volume's present data. Filling a missing directory does not.
+pub(crate) fn replaces_data(facts: &ClusterFacts, plan: &ClaimPlan) -> bool {
+    let Some(volume) = facts.volume(&plan.volume).filter(|volume| stops_pods(plan, &volume.node)) else { return false };
+    let own = disks::directory_on(facts, volume, &volume.node);
+    facts.is_unsupported(&volume.node) || own.is_some_and(|own| !disks::is_outdated(facts, volume, &volume.node, own))
+}
+
+/// Fails if another user would lose the directory, or if the end of the volume's pods would be for good or cannot be
+/// confirmed.
 pub(crate) fn require_stoppable(facts: &ClusterFacts, plan: &ClaimPlan, spec: &OperationSpec) -> Result<(), Refusal> {
     let Some(volume) = facts.volume(&plan.volume).filter(|volume| stops_pods(plan, &volume.node)) else {
         return Ok(());
     };
-    let has_data = facts.is_unsupported(&volume.node)
-        || disks::directory_on(facts, volume, &volume.node)
-            .is_some_and(|own| !disks::is_outdated(facts, volume, &volume.node, own));
-    if let Some(other) = facts.volumes.iter().find(|other| has_data && other.shares_directory_with(volume)) {
-        return Err(Refusal::SharedDirectory(volume.name.clone(), other.name.clone()));
+    let has_data = replaces_data(facts, plan);
+    if has_data {
+        sharing::require_unshared(facts, volume, spec.action == OperationAction::Move)?;
     }
 
     for pod in facts.pods_of(volume).into_iter().filter(|pod| pod.node == volume.node) {

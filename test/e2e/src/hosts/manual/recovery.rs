@@ -60,7 +60,8 @@ fn wrong_data(manual: &Manual, server: &Host) -> anyhow::Result<()> {
     const STEP: &str = "Restore the data of a PVC";
     server.kubectl()?.run(SPOIL)?;
     let listed = manual.follow(server, (PAGE, STEP, 0), &[])?;
-    let backup = listed.lines().rfind(|line| line.contains(" backup "));
+    // The backups with a note are from after the bad upgrade, or of the deleted PVC.
+    let backup = listed.lines().rfind(|line| line.contains(" backup ") && line.ends_with('-'));
     let version = backup.and_then(|line| line.split_whitespace().nth(2)).context("no backup is listed")?;
 
     manual.follow(server, (PAGE, STEP, 1), &[("VERSION_ID", version)])?;

@@ -71,14 +71,14 @@ pub fn named() -> anyhow::Result<()> {
     })
 }
 
-fn says(host: &Host, line: &str, parts: &[&str]) -> anyhow::Result<()> {
+pub(super) fn says(host: &Host, line: &str, parts: &[&str]) -> anyhow::Result<()> {
     let said = host.coracle(line)?;
     let missing = Vec::from_iter(parts.iter().filter(|part| !said.contains(**part)));
     ensure!(missing.is_empty(), "{line} does not say {missing:?}:\n{said}");
     Ok(())
 }
 
-fn application(name: &str, mut volume: Value, selector: &Value) -> String {
+pub(super) fn application(name: &str, mut volume: Value, selector: &Value) -> String {
     volume["name"] = "data".into();
     let container = json!({"name": "main", "image": "coracle.invalid/busybox:test", "command": ["sleep", "3600"],
         "volumeMounts": [{"name": "data", "mountPath": "/data"}]});

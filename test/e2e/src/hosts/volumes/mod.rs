@@ -7,12 +7,18 @@ pub mod databases;
 pub mod disks;
 pub mod drains;
 pub mod fast_clock;
+pub mod judged;
 pub mod kills;
 mod ledger;
+pub mod moments;
+pub mod occasions;
 pub mod operations;
+pub mod places;
+mod recover_output;
 pub mod recovery;
 pub mod released;
 pub mod restored_disks;
+pub mod sharing;
 pub mod small_disks;
 pub mod standby;
 pub mod undo;
@@ -27,7 +33,7 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
 use super::Host;
-use crate::kubectl::Kubectl;
+use crate::kubectl::{Kubectl, eventually};
 
 const STORAGE: &str = "/var/lib/coracle/storage";
 /// Its pod appends numbers to a file in each of two claims, and then acknowledges them to a [`ledger::Ledger`].
@@ -129,6 +135,14 @@ pub(super) fn directory(hosts: &[Host], claim: &str) -> anyhow::Result<PathBuf> 
     let row = row(&hosts[0], claim)?;
     let host = hosts.iter().find(|host| row["node"] == host.name).with_context(|| format!("no host has {row}"))?;
     Ok(host.path(text(&row["path"])))
+}
+
+/// Takes a claim's directory from the only machine. The rename comes first, so that no backup sees half of the files.
+fn lose_directory(server: &Host, namespace: &str, claim: &str) -> anyhow::Result<()> {
+    let lost = server.path("/var/lib/coracle/lost");
+    std::fs::rename(server.path(text(&row_in(server, namespace, claim)?["path"])), &lost)?;
+    // A pod may still create files there.
+    eventually(|| Ok(std::fs::remove_dir_all(&lost)?))
 }
 
 /// The last number of the writer in a directory.

@@ -170,6 +170,16 @@ fn check_data(server: &Host, cache: &str) -> anyhow::Result<()> {
 }
 
 impl Administrator {
+    /// Starts a bucket, and a cluster of one server that sends all its backups to the folder `one`.
+    pub fn start_cluster(hosts: &mut [Host]) -> anyhow::Result<Self> {
+        let (key, recipient) = s3::recovery_key("recovery.key")?;
+        let bucket = bucket::Server::start(GATEWAY.parse()?)?;
+        let backups = "volume-backups: true\nlog-archive: true\nlog-archive-interval: 1s\n";
+        hosts[0].write("etc/config.yaml", &format!("{}{recipient}\n{backups}", bucket.settings("one")))?;
+        step("nodes are Ready", || start(hosts, 1, ""))?;
+        Ok(Self { bucket, key })
+    }
+
     /// The `config.yaml` of a machine that knows only this folder of the bucket.
     pub fn blank_config(&self, folder: &str) -> String {
         let (_, thresholds) = EVICTION.split_once('=').unwrap_or_default();

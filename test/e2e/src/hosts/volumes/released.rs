@@ -1,5 +1,5 @@
-//! A cluster of version 0.4.0 goes on from its data directory, and returns from its bucket. `test/released/README.md`
-//! describes both.
+//! A cluster of version 0.4.0 goes on from its data directory, and returns from its bucket. One of version 0.5.0 returns
+//! from its bucket, and its bad upgrade is undone. `test/released/README.md` describes them.
 
 use std::fs;
 use std::path::Path;
@@ -7,8 +7,10 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 
 use super::backups::in_directory;
+use super::recover_output::RecoverOutput;
 use super::recovery::Administrator;
 use super::{lean_host, row_in, text};
+use crate::helm::Helm;
 use crate::hosts::scenarios::explained;
 use crate::hosts::secrets::unpack_release;
 use crate::hosts::together::step;
@@ -18,7 +20,7 @@ const SETTINGS: [[&str; 2]; 4] =
     [["etcd-s3-folder", "fixture"], ["log-archive", "true"], ["snapshot-retention", "9"], ["volume-backups", "true"]];
 
 pub fn recovered() -> anyhow::Result<()> {
-    explained(vec![lean_host("h1", 1)?, lean_host("blank", 2)?], |hosts| {
+    explained(vec![lean_host("h1", 1)?, lean_host("blank", 2)?, lean_host("wiki", 3)?], |hosts| {
         let files = hosts[0].dir.clone();
         unpack_release(&hosts[0], "bucket-5c331791.tar.zst")?;
 
@@ -28,17 +30,55 @@ pub fn recovered() -> anyhow::Result<()> {
             hosts[0].switch_off()
         })?;
         step("a blank machine recovers from the bucket", || {
-            let key = files.join("recovery.key").display().to_string();
-            let admin = Administrator { bucket: bucket::Server::start(GATEWAY.parse()?)?, key };
-            admin.bucket.load(&files.join("bucket"), "")?;
-
-            let blank = &hosts[1];
-            blank.write("etc/config.yaml", &format!("{}node-name: h1\n", admin.blank_config("fixture")))?;
+            let blank = &mut hosts[1];
+            let admin = serve_bucket(&files, blank)?;
             admin.recover(blank, "--yes")?;
             check(blank, &files)?;
-            blank.coracle("volume backup -n notes data --verify").map(drop)
-        })
+            blank.coracle("volume backup -n notes data --verify")?;
+            blank.switch_off()
+        })?;
+        step("a bad upgrade in a bucket is undone", || undo_bad_upgrade(&hosts[2]))
     })
+}
+
+/// Serves the bucket among these unpacked files, and gives its new address to a blank machine.
+fn serve_bucket(files: &Path, blank: &Host) -> anyhow::Result<Administrator> {
+    let key = files.join("recovery.key").display().to_string();
+    let admin = Administrator { bucket: bucket::Server::start(GATEWAY.parse()?)?, key };
+    admin.bucket.load(&files.join("bucket"), "")?;
+    blank.write("etc/config.yaml", &format!("{}node-name: h1\n", admin.blank_config("fixture")))?;
+    Ok(admin)
+}
+
+/// The commands are those of version 0.5.0. The switch has no route to the CA that the cluster's settings name.
+fn undo_bad_upgrade(blank: &Host) -> anyhow::Result<()> {
+    const STATE: &str = "-n notes exec deployment/wiki -- sh -c 'echo $VERSION; cat /data/db'";
+    unpack_release(blank, "bucket-578eb274.tar.zst")?;
+    let admin = serve_bucket(&blank.dir, blank)?;
+
+    let recovery = RecoverOutput::run(blank, &format!("coracle recover {} --yes", admin.key))?;
+    ensure!(recovery.command_for_fitting_objects("wiki")?.is_none(), "it warns of objects that fit");
+    let k = blank.kubectl()?;
+    k.run("-n notes get configmap/only-in-log secret/acme-wiki.example")?;
+    k.until(STATE, |state| state == "2\nruined\n")?;
+
+    RecoverOutput::run(blank, &format!("coracle recover -n notes release/wiki --recovery-key {} --yes", admin.key))?;
+    k.until(STATE, |state| state.starts_with("1\n"))?;
+    check_sums(blank, &blank.dir, "db numbers")?;
+
+    let release = Helm::new(blank.kubeconfig_at(&blank.address)?, "notes")?.json("status wiki")?;
+    let is_first = release["manifest"].as_str().is_some_and(|manifest| manifest.contains("value: \"1\""));
+    ensure!(release["info"]["status"] == "deployed" && is_first, "Helm disagrees: {release}");
+    Ok(())
+}
+
+/// These files of the volume must have the sums in `volume.sha256`.
+fn check_sums(server: &Host, files: &Path, names: &str) -> anyhow::Result<()> {
+    let row = row_in(server, "notes", "data")?;
+    ensure!(row["state"] == "ready", "{row}");
+    let sums = in_directory(&server.path(text(&row["path"])), &format!("sha256sum {names}"))?;
+    ensure!(sums == fs::read_to_string(files.join("volume.sha256"))?, "the volume has other data: {sums}");
+    Ok(())
 }
 
 /// The cluster has its last object and its settings, and its pod runs on the newest files.
@@ -48,10 +88,7 @@ fn check(server: &Host, files: &Path) -> anyhow::Result<()> {
     ensure!(seen.split_whitespace().eq(["added", "db", "numbers"]), "the pod sees {seen:?}");
     k.run("-n notes get configmap only-in-log").context("the last write is lost")?;
 
-    let row = row_in(server, "notes", "data")?;
-    ensure!(row["state"] == "ready", "{row}");
-    let sums = in_directory(&server.path(text(&row["path"])), "sha256sum added db numbers")?;
-    ensure!(sums == fs::read_to_string(files.join("volume.sha256"))?, "the volume has other data: {sums}");
+    check_sums(server, files, "added db numbers")?;
 
     let listed = server.coracle("settings list")?;
     for setting in SETTINGS {

@@ -53,7 +53,7 @@ fn held(plan: &WritePlan) -> Vec<&str> {
 fn the_upgrade_of_a_custom_resource_goes_back_with_its_data_while_its_pods_wait() {
     let mut shop = Shop::with_operator();
     shop.patch(DB, &json!({"spec": {"version": 2}}));
-    assert_eq!(shop.goal(DB).data, DataWish::Newest);
+    assert_eq!(shop.goal(DB).data, DataTarget::Newest);
     shop.pass(60);
     shop.upgrade("sts/orders");
     shop.create(json!({"kind": "Job", "name": "migrate", "spec": {"template": {"spec": pods_on("data-orders-0")}}}));
@@ -62,7 +62,7 @@ fn the_upgrade_of_a_custom_resource_goes_back_with_its_data_while_its_pods_wait(
 
     let goal = shop.goal(DB);
     let plan = shop.plan(&goal, &["data-orders-0"]);
-    assert_eq!(goal.data, DataWish::Before(at(2000)));
+    assert_eq!(goal.data, DataTarget::Before(at(2000)));
     assert_eq!(held(&plan), ["data-orders-0"]);
     assert_eq!([Hold, Stop].map(|action| names(&plan, action)), ["statefulset/orders", "job/migrate"]);
 
@@ -133,6 +133,17 @@ fn the_pods_of_the_later_template_go_before_the_hold_ends() {
 fn the_restore_of_a_claim_alone_holds_nothing() {
     let shop = Shop::with_operator();
     let claim = Application::find(&shop.live, &name("pvc/wiki")).unwrap();
-    let plan = shop.plan(&UndoGoal::new(claim, at(2000), DataWish::Before(at(1000))), &["wiki"]);
+    let plan = shop.plan(&UndoGoal::new(claim, at(2000), DataTarget::Before(at(1000))), &["wiki"]);
     assert!(!plan.has_work() && plan.held.is_empty());
+}
+
+#[test]
+fn a_client_without_a_claim_stops_while_its_database_goes_back() {
+    let mut shop = Shop::with_operator();
+    shop.create(json!({"kind": "Deployment", "name": "web", "spec": {"replicas": 1, "template": {"spec": {}}}}));
+    let both = Application::find_all(&shop.live, &[name("deployment/web"), name("release/wiki")]).unwrap();
+    shop.upgrade("deployment/web");
+
+    let plan = shop.plan(&UndoGoal::new(both, at(2000), DataTarget::Before(at(2000))), &["wiki"]);
+    assert_eq!(names(&plan, Hold), "deployment/web deployment/wiki");
 }

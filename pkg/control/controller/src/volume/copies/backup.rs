@@ -1,5 +1,5 @@
-//! Backs up each volume with the others of its pods, on the schedule or on request. Each such group has its own worker, so
-//! that none waits for the hooks or the errors of another.
+//! Backs up each volume with the others of its pods, on the schedule, on request, or after an upgrade or a restore. Each
+//! such group has its own worker, so that none waits for the hooks or the errors of another.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,12 +11,15 @@ use compact_str::CompactString;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use volume_api::backup_objects::BackupOccasion;
 use volume_api::backup_request::BackupLifetime;
 use volume_api::copy_rules::{CopyObstacle, has_stale_destination, wants_backups};
 use volume_api::job::CopyMethod;
 use volume_api::record::{Beginning, CopyState, VolumeRecord};
 use volume_api::volume::LocalVolume;
 
+use super::backup_job::BackupAttempt;
+use super::backup_times::{BackupCircumstances, DueBackup};
 use super::jobs::failed;
 use super::{NAME, VolumeCopyController, backup_times, group};
 use crate::skeleton::{ControllerTasks, Error, SyncResult};
@@ -24,6 +27,8 @@ use crate::skeleton::{ControllerTasks, Error, SyncResult};
 /// Most of them only wait: the transport lets one backup at a time work on each node.
 const WORKERS: usize = 256;
 const RETRY_MAX: Duration = Duration::from_secs(30 * 60);
+/// The restore may have removed the cause.
+const RETRY_AFTER_RESTORE: Duration = Duration::from_secs(10);
 /// How long a request waits for the controller's first look at a volume.
 const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(30);
 const FORGET_AFTER: Duration = Duration::from_secs(60);
@@ -91,14 +96,17 @@ fn created(volume: &LocalVolume) -> Timestamp {
     volume.object.metadata.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default()
 }
 
-pub(super) fn open_request(volume: &LocalVolume) -> Option<&String> {
-    volume.record.open_backup_request()
-}
-
 impl VolumeCopyController {
     /// `None` while backups are off.
     pub(super) fn destination(&self) -> Option<&str> {
         self.settings.backups.as_ref().map(|schedule| &*schedule.destination)
+    }
+
+    async fn holds_bucket(&self, volume: &LocalVolume) -> kube::Result<bool> {
+        match self.settings.backups.as_ref().and_then(|schedule| schedule.holds_bucket.as_ref()) {
+            Some(holds_bucket) => holds_bucket(volume.clone()).await,
+            None => Ok(false),
+        }
     }
 
     async fn sync_backup(&self, name: &str) -> SyncResult {
@@ -120,12 +128,20 @@ impl VolumeCopyController {
         }
 
         let record = &volume.record;
-        if self.settings.backups.is_none() && record.backup_request.is_none() && !record.backup.is_expected {
+        if self.settings.backups.is_none()
+            && record.backup_request.is_none()
+            && !record.backup.is_expected
+            && !record.holds_bucket
+        {
             return self.forget_backups(&volume).await;
         }
 
         let Some(claim) = self.claim_of(&volume).await? else { return Ok(None) };
-        let is_wanted = wants_backups(&claim);
+        let holds_bucket = wants_backups(&claim) && self.holds_bucket(&volume).await?;
+        if holds_bucket != record.holds_bucket {
+            return self.update(name, |now| now.record.holds_bucket = holds_bucket).await.map(|()| None);
+        }
+        let is_wanted = wants_backups(&claim) && !holds_bucket;
         let mut settled = record.clone();
         self.settle_backup(&mut settled, is_wanted);
         if settled != *record {
@@ -133,7 +149,10 @@ impl VolumeCopyController {
             return self.update(name, |now| self.settle_backup(&mut now.record, is_wanted)).await.map(|()| None);
         }
 
-        match self.backup_due(&volume) {
+        if record.backup.is_expected {
+            self.keep_objects_current(&volume);
+        }
+        match self.backup_due(&volume).map(|due| due.time) {
             Some(time) if time <= self.context.now() => self.sync_group(volume).await,
             later => Ok(later.map(|time| self.time_until(time))),
         }
@@ -176,38 +195,54 @@ impl VolumeCopyController {
         }
     }
 
-    fn backup_due(&self, volume: &LocalVolume) -> Option<Timestamp> {
+    fn backup_due(&self, volume: &LocalVolume) -> Option<DueBackup> {
         let state = &volume.record.backup;
-        if open_request(volume).is_some() {
-            return Some(Timestamp::MIN);
+        if volume.record.open_backup_request().is_some() {
+            return Some(DueBackup { time: Timestamp::MIN, occasion: None });
         }
-        if !state.is_expected {
+        // During a recovery, the objects do not fit the data.
+        if !state.is_expected || volume.record.awaits_objects {
             return None;
         }
 
-        let schedule = self.settings.backups.as_ref()?;
-        let now = self.context.now();
+        let next_time = &*self.settings.backups.as_ref()?.next_time;
+        let circumstances = self.circumstances_of(volume);
+        let planned = circumstances.next_backup(next_time);
+        let occasion = match state.failure {
+            _ if state.has_old_destination => None,
+            Some(_) => circumstances.retry_occasion(next_time),
+            None => planned.and_then(|due| due.occasion),
+        };
+
         // New settings restart the controller, and may have mended the cause of a failure.
+        let now = circumstances.now;
         let has_tried = |time: Timestamp| now.duration_since(time).unsigned_abs() < self.backups.started.elapsed();
         if (state.has_old_destination || state.failure.is_some())
             && !state.failure.as_ref().is_some_and(|it| has_tried(it.time))
         {
-            return Some(Timestamp::MIN);
+            return Some(DueBackup { time: Timestamp::MIN, occasion });
         }
 
-        // A time of a clock that was fast must not put off the first backup.
+        let is_for_restore = state.occasion == Some(BackupOccasion::BeforeRestore);
+        let retry_max = if is_for_restore { RETRY_AFTER_RESTORE } else { RETRY_MAX };
+        group::due(state, retry_max, now, |_| Some(planned?.time)).map(|time| DueBackup { time, occasion })
+    }
+
+    fn circumstances_of<'a>(&self, volume: &'a LocalVolume) -> BackupCircumstances<'a> {
+        let record = &volume.record;
+        let now = self.context.now();
+        // A time of a clock that was fast must not put off a backup.
         let credible = |time| if is_in_future(time, now) { Timestamp::UNIX_EPOCH } else { time };
-        let created = credible(created(volume));
-        group::due(state, RETRY_MAX, now, |last| {
-            let regular = (schedule.next_time)(last.unwrap_or(created))?;
-            if state.last.is_some() {
-                return Some(regular);
-            }
-            let pods = self.pods_of(volume);
-            let ready: Vec<_> =
-                pods.iter().map(|pod| if pod.is_ready() { pod.ready_changed.map(credible) } else { None }).collect();
-            Some(regular.min(backup_times::first_backup(created, &ready)?))
-        })
+        let pods = self.pods_of(volume);
+        let upgrades = Some(&record.upgrades).filter(|it| !it.awaiting_backup.is_empty());
+        BackupCircumstances {
+            state: &record.backup,
+            now,
+            created: credible(created(volume)),
+            restored: credible(record.version_time.unwrap_or_default()),
+            ready: pods.iter().map(|pod| pod.ready_changed.filter(|_| pod.is_ready()).map(credible)).collect(),
+            after_upgrade: upgrades.and_then(|it| self.rollouts_in(&volume.claim.namespace).backup_due(it, now)),
+        }
     }
 
     /// A backup must say whether its volume began blank, or it could hide those of a claim that was deleted by mistake.
@@ -234,13 +269,22 @@ impl VolumeCopyController {
             group.extend(self.live(name).await?.filter(|it| it.is_bound() && it.node == due.node));
         }
         let now = self.context.now();
-        let is_due = |it: &&LocalVolume| it.name == due.name && self.backup_due(it).is_some_and(|time| time <= now);
-        let Some(first) = group.first().filter(is_due) else { return Ok(None) };
+        let Some(first) = group.first().filter(|it| it.name == due.name) else { return Ok(None) };
+        let Some(planned) = self.backup_due(first).filter(|it| it.time <= now) else { return Ok(None) };
+        let occasion = match group.iter().filter_map(|it| it.record.requested_lifetime()).max() {
+            None => planned.occasion,
+            Some(BackupLifetime::BeforeRestore) => Some(BackupOccasion::BeforeRestore),
+            Some(BackupLifetime::ByRetention | BackupLifetime::UntilDeleted) => None,
+        };
+        let attempt = BackupAttempt { begun: now, method: CopyMethod::Frozen, occasion };
 
+        // The operation that has reserved the volume may be the very restore that waits for this backup.
+        let waits_for_operation = occasion != Some(BackupOccasion::BeforeRestore);
         match (self.backup_obstacle(first), self.patience_left(first)) {
             (None, _) => {}
-            (Some(obstacle), None) if obstacle != CopyObstacle::Reserved && open_request(first).is_some() => {
-                self.record_backups(&group[..1], now, CopyMethod::Frozen, Err(failed(obstacle))).await?;
+            (Some(CopyObstacle::Reserved), _) if waits_for_operation => return Ok(None),
+            (Some(obstacle), None) if first.record.open_backup_request().is_some() => {
+                self.record_backups(&group[..1], attempt, Err(failed(obstacle))).await?;
                 return Ok(None);
             }
             (Some(_), patience) => return Ok(patience),
@@ -250,18 +294,20 @@ impl VolumeCopyController {
         }
 
         group.retain(|volume| self.backup_obstacle(volume).is_none());
-        self.back_up_group(&due.node, group).await?;
+        self.back_up_group(&due.node, group, attempt).await?;
         // The changes of the records bring the next sync.
         Ok(None)
     }
 
-    async fn back_up_group(&self, node: &str, group: Vec<LocalVolume>) -> Result<(), Error> {
-        let begun = self.context.now();
+    async fn back_up_group(&self, node: &str, group: Vec<LocalVolume>, attempt: BackupAttempt) -> Result<(), Error> {
         let mut volumes = Vec::new();
         let mut claims = Vec::new();
         let mut method = CopyMethod::Live;
         for volume in group {
             let Some(claim) = self.claim_of(&volume).await?.filter(wants_backups) else { continue };
+            if self.holds_bucket(&volume).await? {
+                continue;
+            }
             if self.method_of(&volume, &claim) == CopyMethod::Frozen {
                 method = CopyMethod::Frozen;
             }
@@ -272,9 +318,10 @@ impl VolumeCopyController {
             return Ok(());
         }
 
-        let descriptions =
+        let attempt = BackupAttempt { method, ..attempt };
+        let descriptions: Vec<_> =
             volumes.iter().zip(claims).map(|(volume, claim)| self.describe(volume, claim, &volumes)).collect();
-        let outcome = self.back_up(node, &volumes, descriptions, method).await;
-        self.record_backups(&volumes, begun, method, outcome).await
+        let outcome = self.back_up(node, &volumes, &descriptions, attempt).await;
+        self.record_backups(&volumes, attempt, outcome).await
     }
 }

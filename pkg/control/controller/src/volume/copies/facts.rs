@@ -111,6 +111,9 @@ impl VolumeCopyController {
         if restores {
             self.add_blank_volumes(&mut facts, operation).await?;
         }
+        if operation::needs_storage_users(&facts, operation) {
+            observe::read_storage_users(&self.context.client, &mut facts).await.map_err(Error::from)?;
+        }
         Ok(facts)
     }
 

@@ -6,11 +6,14 @@ use client::Cached as _;
 use jiff::Timestamp;
 use volume_api::copy_rules::CopyObstacle;
 use volume_api::job::{CopyMethod, JobOutcome, Task};
+use volume_api::keys;
 use volume_api::record::BackupDescription;
 use volume_api::volume::LocalVolume;
 use volume_plan::{ClusterFacts, last_backup};
 
+use super::backup_job::BackupAttempt;
 use super::jobs::{NodeJob, StepError, is_same_intent};
+use super::objects::keyed;
 use super::{VolumeCopyController, group};
 use crate::skeleton::{Error, SyncResult};
 
@@ -99,24 +102,32 @@ impl VolumeCopyController {
     }
 
     async fn make_last_backup(&self, volumes: &[LocalVolume], begun: Timestamp) -> Result<(), Error> {
-        if let Some(outcome) = self.back_up_released(volumes).await.transpose() {
-            return self.record_backups(volumes, begun, CopyMethod::Frozen, outcome).await;
+        let attempt = BackupAttempt { begun, method: CopyMethod::Frozen, occasion: None };
+        if let Some(outcome) = self.back_up_released(volumes, attempt).await.transpose() {
+            return self.record_backups(volumes, attempt, outcome).await;
         }
 
+        let secret = keys::get_or_create(&self.context.client).await?;
         for then in volumes {
             let finish = |now: &mut LocalVolume| {
                 if is_same_intent(then, now) {
                     now.record.backup.finished_for = self.destination().map(str::to_owned);
+                    now.record.objects = None;
                     self.settle_last_backup(now);
                 }
             };
             self.update(&then.name, finish).await?;
+            self.sweep_objects(keyed(then, &secret), None).await;
         }
         Ok(())
     }
 
     /// `None` if all directories are empty. Their backup would only hide the earlier ones.
-    async fn back_up_released(&self, volumes: &[LocalVolume]) -> Result<Option<JobOutcome>, StepError> {
+    async fn back_up_released(
+        &self,
+        volumes: &[LocalVolume],
+        attempt: BackupAttempt,
+    ) -> Result<Option<JobOutcome>, StepError> {
         let mut has_data = false;
         for volume in volumes {
             has_data |=
@@ -135,7 +146,7 @@ impl VolumeCopyController {
             is_fallback: last_backup::is_fallback(&facts, volume),
             ..self.describe(volume, last_backup::deleted_claim(&facts, volume), volumes)
         };
-        let descriptions = volumes.iter().map(describe).collect();
-        self.back_up(&volumes[0].node, volumes, descriptions, CopyMethod::Frozen).await.map(Some)
+        let descriptions: Vec<_> = volumes.iter().map(describe).collect();
+        self.back_up(&volumes[0].node, volumes, &descriptions, attempt).await.map(Some)
     }
 }

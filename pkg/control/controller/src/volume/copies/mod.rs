@@ -12,15 +12,21 @@ mod effects;
 mod facts;
 mod group;
 mod hand_written;
+mod helm;
 mod jobs;
 mod last_backup;
 mod metrics;
+mod object_listing;
+mod object_selection;
+mod objects;
 mod operations;
 mod passwords;
+mod rollouts;
 mod standby;
 mod surveys;
 mod turns;
 mod upkeep;
+mod workloads;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,11 +36,12 @@ use compact_str::CompactString;
 use component_base::backoff::Backoff;
 use failover::permit::PermitRecord;
 use failover::suspicion::is_lost;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
-use volume_api::catalogue::BackupReader;
+use tokio::sync::{Notify, Semaphore, watch};
+use volume_api::catalogue::{BackupReader, RepositoryUpkeep};
 use volume_api::inventory;
 use volume_api::job::JobTransport;
 use volume_api::placement::VolumePlacement;
@@ -52,6 +59,9 @@ pub const NAME: &str = "volume-copy-controller";
 const WORKERS: usize = 32;
 const BEGINNING_WORKERS: usize = 2;
 const COMPARISON_WORKERS: usize = 8;
+const NAMESPACE_WORKERS: usize = 4;
+/// The listings of objects that run at a time. This bounds their memory.
+const LISTINGS: usize = 2;
 const DEFINITION_RETRY_FIRST: Duration = Duration::from_secs(1);
 const DEFINITION_RETRY_MAX: Duration = Duration::from_secs(300);
 
@@ -61,6 +71,7 @@ pub struct VolumeCopySettings {
     pub cluster: String,
     pub transport: Arc<dyn JobTransport>,
     pub reader: Arc<dyn BackupReader>,
+    pub upkeep: Arc<dyn RepositoryUpkeep>,
     pub placement: Arc<dyn VolumePlacement>,
     /// `None` turns backups off.
     pub backups: Option<BackupSchedule>,
@@ -73,7 +84,11 @@ pub struct BackupSchedule {
     pub retention: Retention,
     /// Changes with the bucket and the recovery keys.
     pub destination: String,
+    /// Whether the pods of a volume serve the bucket. `None` without a bucket.
+    pub holds_bucket: Option<Arc<VolumeQuestion>>,
 }
+
+type VolumeQuestion = dyn Fn(LocalVolume) -> BoxFuture<'static, kube::Result<bool>> + Send + Sync;
 
 struct CopyQueues {
     /// By node.
@@ -84,6 +99,7 @@ struct CopyQueues {
     beginnings: WorkQueue<CompactString>,
     comparisons: WorkQueue<CompactString>,
     operations: WorkQueue<ObjectKey>,
+    namespaces: WorkQueue<CompactString>,
 }
 
 struct VolumeCopyController {
@@ -96,6 +112,9 @@ struct VolumeCopyController {
     pods: Store<SlimPod>,
     pods_by_claim: Index<SlimPod>,
     operations: Store<VolumeOperation>,
+    /// `None` while backups are off.
+    workloads: Option<workloads::WorkloadCaches>,
+    listings: Semaphore,
     /// Wakes the running jobs when a volume, a node, a pod or an operation has changed.
     changes: watch::Sender<()>,
     queues: CopyQueues,
@@ -158,6 +177,8 @@ async fn run_workers(
     let claims = informers.get::<Claim>(WatchScope::all());
     let pods = informers.get::<SlimPod>(WatchScope::all());
     tokio::join!(volumes.synced(), nodes.synced(), claims.synced(), pods.synced());
+    let workloads =
+        if settings.backups.is_some() { Some(workloads::WorkloadCaches::synced(informers).await) } else { None };
     let controller = Arc::new(VolumeCopyController {
         context: context.clone(),
         settings,
@@ -174,9 +195,12 @@ async fn run_workers(
             beginnings: WorkQueue::new("volume_beginning"),
             comparisons: WorkQueue::new("volume_comparison"),
             operations: WorkQueue::new("volume_operation"),
+            namespaces: WorkQueue::new("volume_namespace"),
         },
         pods: pods.store(),
         operations: operations.store(),
+        workloads,
+        listings: Semaphore::new(LISTINGS),
         backups: backup::BackupQueue::default(),
         backed_up,
         surveys: surveys::NodeSurveys::new(),
@@ -213,7 +237,11 @@ async fn until_needed(context: &ControllerContext, operations: &Informer<VolumeO
 }
 
 fn start_workers(tasks: &mut ControllerTasks, c: &Arc<VolumeCopyController>) {
-    let CopyQueues { standby, surveys, upkeep, beginnings, comparisons, operations } = &c.queues;
+    let CopyQueues { standby, surveys, upkeep, beginnings, comparisons, operations, namespaces } = &c.queues;
+    if let Some(workloads) = &c.workloads {
+        workloads.feed(tasks, namespaces);
+        tasks.work_with(NAME, namespaces, NAMESPACE_WORKERS, c, |c, name| async move { c.sync_namespace(&name).await });
+    }
     backup::start_workers(tasks, c);
     tasks.work_with(NAME, standby, WORKERS, c, |c, node| async move { c.sync_standby(&node).await });
     tasks.work_with(NAME, surveys, WORKERS, c, |c, node| async move { c.sync_survey(&node).await });

@@ -1,0 +1,177 @@
+//! Tells whether the disk of a configured snapshot directory is mounted.
+//!
+//! Without its disk, a mount point is an empty directory on the system disk. Backups there would look healthy, and would
+//! be lost with the machine. So the server leaves a mark in the directory, and notes in its data directory that it has.
+
+use std::fs::{self, DirBuilder, File};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use component_base::durable;
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, directory};
+
+/// An empty file in the snapshot directory.
+const MARK: &str = ".coracle-backups";
+/// A file in the data directory. It is outside of the server's own directory, which a restore replaces.
+const NOTE: &str = "snapshot-dir.json";
+
+/// The directory that the server has marked last.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct MarkedDirectory {
+    path: PathBuf,
+    is_on_system_disk: bool,
+}
+
+/// The directory of the setting `snapshot-dir`, as one server sees it.
+#[derive(Clone, Debug)]
+pub struct SnapshotDisk {
+    directory: PathBuf,
+    data_dir: PathBuf,
+}
+
+/// Whether a server has saved snapshots in this directory.
+pub fn has_backups(directory: &Path) -> bool {
+    directory.join(MARK).exists() || has_snapshots(directory)
+}
+
+fn has_snapshots(directory: &Path) -> bool {
+    directory::list(directory).is_ok_and(|all| all.iter().any(|listed| listed.problem.is_none()))
+}
+
+/// The file system that has this path, or would have it.
+fn device_of(path: &Path) -> Option<u64> {
+    path.ancestors().find_map(|existing| fs::metadata(existing).ok()).map(|metadata| metadata.dev())
+}
+
+/// Decides about a directory that the server has marked before.
+fn is_mounted(was_on_system_disk: bool, is_on_system_disk: bool, has_mark: bool, has_snapshots: bool) -> bool {
+    match (was_on_system_disk, is_on_system_disk) {
+        // A mark below the mount point is left from a time without the disk.
+        (false, true) => false,
+        (true, false) => true,
+        // Disks may take turns, and version 0.5.0 has marked none of them.
+        (false, false) => has_mark || has_snapshots,
+        (true, true) => has_mark,
+    }
+}
+
+impl SnapshotDisk {
+    pub fn new(directory: &Path, data_dir: &Path) -> Self {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        Self { directory: absolute(directory), data_dir: absolute(data_dir) }
+    }
+
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Whether the directory shares its file system with `/` or with the data directory.
+    pub fn is_on_system_disk(&self) -> bool {
+        [Path::new("/"), self.data_dir.as_path()].map(device_of).contains(&device_of(&self.directory))
+    }
+
+    fn marked(&self) -> Option<MarkedDirectory> {
+        apimachinery::json::from_slice(&fs::read(self.data_dir.join(NOTE)).ok()?).ok()
+    }
+
+    /// Fails if the server has used the directory, and its disk is gone. Changes nothing.
+    pub fn check(&self) -> Result<(), Error> {
+        let Some(marked) = self.marked().filter(|marked| marked.path == self.directory) else { return Ok(()) };
+        let has_mark = self.directory.join(MARK).exists();
+        let has_snapshots = !has_mark && has_snapshots(&self.directory);
+        match is_mounted(marked.is_on_system_disk, self.is_on_system_disk(), has_mark, has_snapshots) {
+            true => Ok(()),
+            false => Err(Error::NotMounted(self.directory.clone())),
+        }
+    }
+
+    /// Whether the directory had a disk of its own, and is only a mount point now.
+    pub fn has_lost_its_disk(&self) -> bool {
+        self.marked().is_some_and(|marked| marked.path == self.directory && !marked.is_on_system_disk)
+            && self.is_on_system_disk()
+    }
+
+    /// Call it before each write to the directory.
+    pub fn prepare(&self) -> Result<(), Error> {
+        self.check()?;
+        self.mark()
+    }
+
+    /// Creates the directory if necessary, and takes the present disk for the right one.
+    pub fn mark(&self) -> Result<(), Error> {
+        let mark = self.directory.join(MARK);
+        if !mark.exists() {
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&self.directory)
+                .map_err(Error::io(&self.directory))?;
+            File::create(&mark).and_then(|_| durable::sync(&self.directory)).map_err(Error::io(&mark))?;
+        }
+        self.note()
+    }
+
+    /// Takes over from a version that left no marks. `has_had_backups` says that the directory cannot be a new one.
+    pub fn adopt(&self, has_had_backups: bool) -> Result<(), Error> {
+        match self.marked() {
+            Some(_) => Ok(()),
+            None if has_snapshots(&self.directory) => self.mark(),
+            None if has_had_backups && self.is_on_system_disk() => self.note(),
+            None => Ok(()),
+        }
+    }
+
+    fn note(&self) -> Result<(), Error> {
+        let marked = MarkedDirectory { path: self.directory.clone(), is_on_system_disk: self.is_on_system_disk() };
+        if self.marked().as_ref() == Some(&marked) {
+            return Ok(());
+        }
+
+        let file = self.data_dir.join(NOTE);
+        let text = serde_json::to_vec(&marked).map_err(|error| Error::io(&file)(error.into()))?;
+        Ok(durable::write_private(&file, &text)?)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_has_lost_its_mark_is_not_created_again() {
+        let root = tempfile::tempdir().unwrap();
+        let [usb, away] = ["usb", "away"].map(|name| root.path().join(name));
+        let disk = SnapshotDisk::new(&usb.join("coracle"), root.path());
+        disk.prepare().unwrap();
+        assert!(disk.is_on_system_disk() && has_backups(disk.directory()));
+
+        fs::rename(&usb, &away).unwrap();
+        assert!(matches!(disk.prepare(), Err(Error::NotMounted(_))) && !usb.exists());
+        fs::rename(&away, &usb).unwrap();
+        disk.prepare().unwrap();
+
+        SnapshotDisk::new(&away, root.path()).prepare().expect("another setting names a new directory");
+    }
+
+    #[test]
+    fn an_upgrade_without_the_disk_expects_it() {
+        for has_had_backups in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let disk = SnapshotDisk::new(&root.path().join("usb"), root.path());
+            disk.adopt(has_had_backups).unwrap();
+            assert_eq!(disk.prepare().is_err(), has_had_backups);
+        }
+    }
+
+    #[test]
+    fn a_change_of_the_file_system_counts_more_than_the_mark() {
+        assert!(!is_mounted(false, true, true, true), "the mount point has old backups");
+        assert!(is_mounted(true, false, false, false), "the disk has arrived");
+        assert!(is_mounted(false, false, false, true), "a second disk");
+        assert!(!is_mounted(false, false, false, false), "an empty mount point on a disk of its own");
+    }
+}

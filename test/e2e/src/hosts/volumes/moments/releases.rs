@@ -1,0 +1,219 @@
+//! The cases with upgrades of the Helm release `wiki`.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use k8s_openapi::jiff::Timestamp;
+use testkit::Wait;
+
+use super::Namespace;
+use crate::hosts::volumes::recover_output::RecoverOutput;
+use crate::hosts::volumes::{lose_directory, row_in, time};
+use crate::kubectl::eventually;
+
+const POD: &str = "wiki-0";
+const CLAIM: &str = "data-wiki-0";
+const UNDO: &str = "release/wiki --yes";
+const POLICY: &str = "
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: no-version-1}
+spec:
+  matchConstraints:
+    namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: SPACE}}
+    objectSelector: {matchLabels: {version: '1'}}
+    resourceRules: [{apiGroups: ['*'], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [RESOURCE]}]
+  validations: [{message: version 1 is forbidden, expression: 'false'}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: no-version-1}
+spec: {policyName: no-version-1, validationActions: [Deny]}
+";
+
+/// Leaves revision 1 with a backup of the word `precious`.
+fn install(namespace: &Namespace<'_>, values: &str) -> anyhow::Result<()> {
+    namespace.helm.write_chart("wiki", include_str!("chart.yaml"))?;
+    namespace.helm.run(&format!("install wiki ./wiki --set {values}"))?;
+    namespace.write(POD, "precious")?;
+    namespace.back_up()
+}
+
+fn upgrade(namespace: &Namespace<'_>, values: &str) -> anyhow::Result<()> {
+    namespace.helm.run(&format!("upgrade wiki ./wiki --set {values}")).map(drop)
+}
+
+/// Checks that the pod and Helm have version 1 with its data, and that the plan has said so.
+fn check_first_revision(namespace: &Namespace<'_>, output: &RecoverOutput) -> anyhow::Result<()> {
+    namespace.expect(POD, "1 precious")?;
+    let release = namespace.helm.json("status wiki")?;
+    let (status, values) = (&release["info"]["status"], &release["config"]);
+    ensure!(status == "deployed" && values["version"] == 1, "Helm has {status} {values}");
+
+    let promise = output.line_with("It will run")?;
+    ensure!(promise.contains("revision 1") && promise.contains("busybox:test"), "the plan says: {promise}");
+    Ok(())
+}
+
+/// Upgrades after the deletion of an object with an immutable field, and undoes that.
+fn replace_and_undo(namespace: &Namespace<'_>, object: &str, values: &str) -> anyhow::Result<()> {
+    namespace.kubectl(&format!("delete {object}"))?;
+    upgrade(namespace, values)?;
+    namespace.expect(POD, "2 ruined")?;
+
+    let undo = namespace.recover(UNDO)?;
+    check_first_revision(namespace, &undo)?;
+    undo.line_with("These objects are deleted and created again").map(drop)
+}
+
+pub fn changed_claim_template(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    replace_and_undo(namespace, "statefulset wiki --cascade=orphan", "version=2,size=2Mi")?;
+    // Helm would fail here on the StatefulSet of revision 2.
+    upgrade(namespace, "version=3")?;
+    namespace.expect(POD, "3 precious")
+}
+
+pub fn changed_selector(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    replace_and_undo(namespace, "statefulset wiki --cascade=foreground", "version=2,selector=other")
+}
+
+pub fn immutable_config_map(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1,immutable=true")?;
+    replace_and_undo(namespace, "configmap wiki", "version=2,immutable=true")
+}
+
+/// The undo would update the ConfigMap, and create the StatefulSet again. A policy refuses each in turn.
+pub fn refused_objects(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    const STATE: &str = "get pods,statefulsets,configmaps,secrets,pvc -o \
+        'jsonpath={range .items[*]}{.metadata.uid} {.metadata.generation} {.metadata.labels};{end}'";
+    install(namespace, "version=1")?;
+    namespace.kubectl("delete statefulset wiki --cascade=orphan")?;
+    upgrade(namespace, "version=2,size=2Mi")?;
+    namespace.expect(POD, "2 ruined")?;
+    let before = namespace.kubectl(STATE)?;
+
+    for resource in ["configmaps", "statefulsets"] {
+        namespace.k.apply(&POLICY.replace("SPACE", namespace.name).replace("RESOURCE", resource))?;
+        eventually(|| namespace.k.refused(&trial_write(namespace, resource)))?;
+
+        let undo = RecoverOutput::attempt(namespace.server, &namespace.command(UNDO))?;
+        ensure!(!undo.has_succeeded, "the undo has succeeded although {resource} are refused");
+        undo.line_with("version 1 is forbidden")?;
+        undo.line_with("nothing was changed")?;
+        ensure!(namespace.kubectl(STATE)? == before, "the undo has changed objects although {resource} are refused");
+        namespace.expect(POD, "2 ruined")?;
+    }
+
+    namespace.k.run("delete validatingadmissionpolicybinding no-version-1")?;
+    namespace.k.until_ok(&trial_write(namespace, "statefulsets"))?;
+    check_first_revision(namespace, &namespace.recover(UNDO)?)
+}
+
+/// A line for kubectl that fails while the policy holds.
+fn trial_write(namespace: &Namespace<'_>, resource: &str) -> String {
+    format!("-n {} label {resource} wiki version=1 --overwrite --dry-run=server", namespace.name)
+}
+
+/// After a bad upgrade, the user turns on a debug log. The first undo takes back only that.
+pub fn second_upgrade(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    upgrade(namespace, "version=2")?;
+    namespace.expect(POD, "2 ruined")?;
+    namespace.back_up()?;
+    upgrade(namespace, "version=2,log=debug")?;
+    namespace.expect_output(POD, "echo $LOG", "debug")?;
+
+    let undo = namespace.recover(UNDO)?;
+    namespace.expect_output(POD, "echo $VERSION $LOG", "2 info")?;
+    ensure!(undo.line_with("It will run")?.contains("revision 2"), "the plan does not name revision 2");
+
+    let rows = namespace.recover("release/wiki --dry-run")?.rows()?;
+    for row in undo.rows()?.iter().filter(|row| !row.line.contains("objects only")) {
+        ensure!(rows.iter().any(|later| later.id == row.id), "the undo has hidden the row {}", row.line);
+    }
+    let good = rows.iter().rfind(|row| row.revision == "1" && !row.line.contains("objects only"));
+    let id = &good.context("no backup of revision 1 is listed")?.id;
+    check_first_revision(namespace, &namespace.recover(&format!("{UNDO} --version {id}"))?)
+}
+
+/// A hook fails halfway, a scheduled backup follows, and then `helm rollback`.
+pub fn failed_hook(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    ensure!(upgrade(namespace, "version=3,migration=half-migrated,exitCode=1").is_err(), "the hook has not failed");
+    namespace.server.coracle(&format!("backup now -n {} --expire", namespace.name))?;
+    namespace.helm.run("rollback wiki 1")?;
+    namespace.expect(POD, "1 half-migrated")?;
+
+    let undo = namespace.recover(UNDO)?;
+    check_first_revision(namespace, &undo)?;
+    let is_marked = undo.rows()?.iter().any(|row| row.revision == "2" && row.line.contains("failed upgrade"));
+    ensure!(is_marked, "the table does not show the backup of the failed upgrade");
+    Ok(())
+}
+
+/// Upgrades with a good migration, and returns a time before that.
+fn migrate(namespace: &Namespace<'_>) -> anyhow::Result<Timestamp> {
+    install(namespace, "version=1")?;
+    let before = Timestamp::now();
+    upgrade(namespace, "version=3,migration=migrated")?;
+    namespace.expect(POD, "3 migrated")?;
+    Ok(before)
+}
+
+fn lose_and_recover(namespace: &Namespace<'_>) -> anyhow::Result<RecoverOutput> {
+    lose_directory(namespace.server, namespace.name, CLAIM)?;
+    namespace.follow("coracle recover --yes")
+}
+
+pub fn early_loss(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    let before = migrate(namespace)?;
+    let output = lose_and_recover(namespace)?;
+    if output.restored_backup(&format!("{}/{CLAIM}", namespace.name)) > Some(before) {
+        testkit::skip("a loss before the backup of an upgrade, since that backup came first");
+        return Ok(());
+    }
+
+    let command = output.command_for_fitting_objects("wiki")?.context("the new version runs on the old data")?;
+    check_first_revision(namespace, &namespace.follow(&command)?)
+}
+
+/// Waits for a backup that nobody asks for. Each look runs a command, so the pauses are long.
+fn wait_for_backup() -> Wait<'static> {
+    Wait::every(Duration::from_secs(3)).within(super::ANSWER_LIMIT)
+}
+
+pub fn late_loss(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    let before = migrate(namespace)?;
+    wait_for_backup().until_blocking(|| {
+        let newest = time(&row_in(namespace.server, namespace.name, CLAIM)?["backup"]["time"])?;
+        ensure!(newest > before, "no backup has followed the upgrade");
+        Ok(())
+    })?;
+
+    let output = lose_and_recover(namespace)?;
+    ensure!(output.command_for_fitting_objects("wiki")?.is_none(), "it warns of objects that fit");
+    namespace.expect(POD, "3 migrated")
+}
+
+/// The backup before a restore has the ruined data, so it must not stay the newest one.
+pub fn loss_after_undo(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    upgrade(namespace, "version=2")?;
+    namespace.expect(POD, "2 ruined")?;
+    let rows = namespace.recover(UNDO)?.rows()?;
+    namespace.expect(POD, "1 precious")?;
+
+    wait_for_backup().until_blocking(|| {
+        let now = namespace.recover("release/wiki --dry-run")?.rows()?;
+        let newest = now.iter().rfind(|row| !row.line.contains("objects only")).context("no backup is listed")?;
+        let is_new = rows.iter().all(|row| row.id != newest.id) && !newest.line.contains("before a restore");
+        ensure!(is_new, "no backup has followed the undo");
+        Ok(())
+    })?;
+
+    let output = lose_and_recover(namespace)?;
+    ensure!(output.command_for_fitting_objects("wiki")?.is_none(), "it warns of objects that fit");
+    namespace.expect(POD, "1 precious")
+}
