@@ -1,13 +1,17 @@
 //! Reads the backups of PVCs, and the objects that were saved with them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
 
 use admin_api::paths::CONFIG_PATH;
+use apimachinery::meta::ObjectExt as _;
 use backup::Archive;
 use client::{Api, Cached as _, Client, ObjectKey, raw};
+use export::SavedObject;
 use futures::future::LocalBoxFuture;
 use join::protocol::ClusterInfoResponse;
 use k8s_openapi::api::core::v1::Secret;
+use serde_json::Value;
 use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::files::{FileError, RepositoryName};
 use volume_api::keys;
@@ -21,7 +25,7 @@ use crate::error::RecoveryError;
 use crate::plan::backups::{ClaimBackups, SavedObjects};
 use crate::plan::hold::volumes_in;
 use crate::plan::mismatch::{self, Mismatch};
-use crate::plan::objects::{ObjectSet, StatePoint};
+use crate::plan::objects::{ObjectName, ObjectSet, StatePoint};
 use crate::plan::promise::PromisedData;
 
 /// The backups as one cluster sees them, with the key that opens them.
@@ -217,6 +221,7 @@ impl<'a> BackupReader<'a> {
         files: BTreeMap<String, RepositoryName>,
     ) -> Result<BTreeMap<String, SavedObjects>, RecoveryError> {
         let mut all = BTreeMap::new();
+        let mut known = HashMap::new();
         for (id, repository) in files {
             let file = match self.shelf.objects(&repository, &id, &self.secret).await {
                 Ok(file) => file,
@@ -228,8 +233,7 @@ impl<'a> BackupReader<'a> {
                 }
             };
 
-            let mut objects = ObjectSet::default();
-            file.objects.into_iter().for_each(|(plural, object)| objects.add(&plural, object));
+            let objects = shared_set(file.objects, &mut known);
             let point = StatePoint { revision: file.revision, time: file.time };
             let has_changed_meanwhile = file.has_changed_meanwhile;
             all.insert(id, SavedObjects { point, objects, has_changed_meanwhile, unlisted: file.unlisted });
@@ -244,6 +248,17 @@ impl<'a> BackupReader<'a> {
         let saved = self.read_objects(files.collect()).await?;
         Ok(mismatch::find(objects, promised, &ClaimBackups { entries, objects: saved }))
     }
+}
+
+/// Most objects are the same in all backups, so each form is kept once. The key of `known` is its API version, UID and resourceVersion.
+fn shared_set(objects: Vec<(String, Value)>, known: &mut HashMap<String, Rc<SavedObject>>) -> ObjectSet {
+    let mut set = ObjectSet::default();
+    for (plural, object) in objects.into_iter().filter(|(_, object)| ObjectSet::takes(object)) {
+        let key = format!("{} {} {}", object.api_version(), object.uid(), object.resource_version());
+        let saved = known.entry(key).or_insert_with(|| Rc::new(SavedObject { plural, object }));
+        set.set(ObjectName::of(&saved.object), Some(saved.clone()));
+    }
+    set
 }
 
 async fn other_home(context: &RecoveryContext, running: &RunningCluster, secret: Option<&Secret>) -> Option<String> {

@@ -150,19 +150,20 @@ impl UndoPlanner<'_> {
             return Ok((self.goal_for_claims(request, exists).await?, Vec::new()));
         }
 
-        let backups = self.backups_of(&names).await?;
         let id = request.version.as_deref();
         let is_recovered = |name| Application::find(&self.live, name).is_some_and(|it| it.is_as_recovered());
         let is_recovered = id.is_none() && names.iter().all(is_recovered);
 
         let mut rows = Vec::new();
-        let mut since = backups.objects.values().map(|saved| saved.point.time).min();
+        let mut since = None;
         // An old change of a running application is not what a person means without naming it.
-        for budget in [history::RECENT].into_iter().chain((id.is_some() || !exists).then_some(history::THOROUGH)) {
+        let thorough = (id.is_some() || !exists).then_some((history::THOROUGH, WantedObjects::All));
+        for (budget, of_neighbours) in [(history::RECENT, WantedObjects::Newest)].into_iter().chain(thorough) {
+            let backups = self.backups_of(&names, if exists { WantedObjects::None } else { of_neighbours }).await?;
             let scope = ChangeScope::Application(names.clone());
             let history = history::read(self.context, self.running, scope, budget, &backups).await?;
             self.live = history.objects().clone();
-            since = since.into_iter().chain(history.since).min();
+            since = backups.objects.values().map(|saved| saved.point.time).chain(history.since).min();
 
             let past = ApplicationPast::of(&names, &history, &backups);
             rows = if id.is_none() { past.rows() } else { Vec::new() };
@@ -233,19 +234,18 @@ impl UndoPlanner<'_> {
         goal_among(&objects, states::point_of(archive), states::describe(path, archive), request, data)
     }
 
-    /// The backups that may have the application. After its deletion, that is any in the namespace.
-    async fn backups_of(&self, names: &[ObjectName]) -> Result<ClaimBackups, RecoveryError> {
+    /// The backups of the PVCs that are or may have been the application's. Those of its neighbours have its objects too.
+    async fn backups_of(
+        &self,
+        names: &[ObjectName],
+        of_neighbours: WantedObjects,
+    ) -> Result<ClaimBackups, RecoveryError> {
         let Some(namespace) = names.first().map(|name| &name.namespace) else { return Ok(ClaimBackups::default()) };
         let present = Application::find_existing(&self.live, names);
-        let exists = present.as_ref().is_some_and(|present| present.names().eq(names));
         let wanted = |claim: &ObjectKey| {
             let name = ObjectName::new(&claim.namespace, CLAIM, &claim.name);
             let is_own = present.as_ref().is_some_and(|present| present.own.contains(&name));
-            match is_own || !is_in_use(&self.live, claim) {
-                true => WantedObjects::All,
-                false if exists => WantedObjects::None,
-                false => WantedObjects::Newest,
-            }
+            if is_own || !is_in_use(&self.live, claim) { WantedObjects::All } else { of_neighbours }
         };
 
         // Without the backups, an undo would pair objects and data of different moments.
