@@ -90,15 +90,19 @@ fn print_origin(undo: &Undo) {
         NAMESPACE => format!("The namespace {}", name.name),
         _ => format!("In the namespace {}, {}", name.namespace, printable(&listed(application.names()))),
     };
+    let returns = if application.others.is_empty() { "returns" } else { "return" };
     let state = describe_time(undo.goal.time);
     match &undo.origin {
-        UndoOrigin::State(state) => println!("{subject} returns from {state}."),
-        UndoOrigin::Change(change) => println!("{subject} returns from {state}, just before this change ({change})."),
-        UndoOrigin::Backup(id, None) => println!("{subject} returns from {state}: the backup {id}."),
+        UndoOrigin::State(state) => println!("{subject} {returns} from {state}."),
+        UndoOrigin::Change(change) => println!("{subject} {returns} from {state}, just before this change ({change})."),
+        UndoOrigin::Backup(id, None) => println!("{subject} {returns} from {state}: the backup {id}."),
         UndoOrigin::Backup(id, Some(change)) => {
-            println!("{subject} returns from {state}: the backup {id}, the last one before this change ({change}).")
+            println!("{subject} {returns} from {state}: the backup {id}, the last one before this change ({change}).")
         }
-        UndoOrigin::Present | UndoOrigin::Recovered => return,
+        UndoOrigin::Present | UndoOrigin::Recovered => match &undo.goal.copied_from {
+            Some(original) => println!("{subject} will be a copy of what runs now in {original}."),
+            None => return,
+        },
     }
 
     let version = application.describe_version();

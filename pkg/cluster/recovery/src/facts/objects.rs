@@ -12,6 +12,7 @@ use storage::Encryption;
 
 use crate::context::RecoveryContext;
 use crate::error::RecoveryError;
+use crate::plan::goal::running_with;
 use crate::plan::objects::{ObjectName, ObjectSet};
 
 /// Most of the log's changes are theirs, and no plan needs them.
@@ -52,13 +53,13 @@ pub async fn match_versions(
     Ok(())
 }
 
-/// See [`ObjectSet::users_of`].
+/// See [`running_with`].
 pub async fn users_of(
     context: &RecoveryContext,
     cluster: &ClusterApi,
     claims: &[ObjectKey],
 ) -> Result<Vec<RunningWorkload>, RecoveryError> {
-    if claims.is_empty() { Ok(Vec::new()) } else { Ok(live(context, cluster).await?.users_of(claims)) }
+    if claims.is_empty() { Ok(Vec::new()) } else { Ok(running_with(&live(context, cluster).await?, claims)) }
 }
 
 pub async fn live_revision(cluster: &ClusterApi) -> Result<u64, RecoveryError> {

@@ -1,14 +1,19 @@
 //! What an undo wants: an application as it was, and data for its claims.
 
+use std::collections::BTreeSet;
+
 use apimachinery::meta::ObjectExt as _;
 use backup_coverage::{ClusterObjects, Coverage, CoverageGap, GapKind, RunningWorkload};
+use client::ObjectKey;
 use import::describe;
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::application::{Application, anchor};
 use super::data::DataTarget;
-use super::objects::{CLAIM, ObjectSet, STOPPED, annotation, as_written, command_for, listed};
+use super::objects::{
+    CLAIM, NAMESPACE, ObjectName, ObjectSet, STOPPED, annotation, as_written, command_for, listed, uses_claim,
+};
 use crate::error::RecoveryError;
 
 pub struct UndoGoal {
@@ -60,12 +65,15 @@ impl UndoGoal {
     }
 
     /// The workloads that should run afterwards: those that had ready pods in the goal's state, or have some in `live`. A
-    /// backup from before a restore has them stopped, so there their replicas count.
+    /// backup from before a restore has them stopped, so there their replicas count. Those that the user has named need a
+    /// ready pod in any case, because the goal may be a broken version too.
     pub fn running(&self, live: &ObjectSet) -> Vec<RunningWorkload> {
         let mut running = Vec::new();
         for (name, saved) in self.application.objects.all().filter(|(name, _)| name.is_workload()) {
             let workload = &saved.object;
-            let ready = ready_pods(workload).max(live.get(name).and_then(ready_pods));
+            let is_named = self.application.name.kind != NAMESPACE && self.application.own.contains(name);
+            let least = workload.i64_at("spec/replicas").filter(|_| is_named).map(|replicas| replicas.min(1));
+            let ready = ready_pods(workload).max(live.get(name).and_then(ready_pods)).max(least);
             running.extend(ready.and_then(|ready| name.running(ready)));
         }
         running
@@ -97,6 +105,26 @@ impl UndoGoal {
             command_for(application.names().chain(offered.iter().copied()))
         ))
     }
+}
+
+/// The workloads that should run once these PVCs have their data: their users, and the rest of each application that owns
+/// one, such as the clients of a database.
+pub fn running_with(live: &ObjectSet, claims: &[ObjectKey]) -> Vec<RunningWorkload> {
+    let claims = BTreeSet::from_iter(claims.iter().map(|claim| ObjectName::new(&claim.namespace, CLAIM, &claim.name)));
+    let mut workloads = BTreeSet::new();
+    for namespace in BTreeSet::from_iter(claims.iter().map(|claim| &claim.namespace)) {
+        let uses_one =
+            |it: &Value| claims.iter().any(|claim| claim.namespace == *namespace && uses_claim(it, &claim.name));
+        let users =
+            live.within(namespace).filter(|(name, it)| name.is_workload() && live.returns(name) && uses_one(it));
+        workloads.extend(users.map(|(name, _)| name.clone()));
+
+        let owners = Application::all_in(live, namespace).into_iter().filter(|it| !it.own.is_disjoint(&claims));
+        for application in owners {
+            workloads.extend(application.workloads().map(|(name, _)| name.clone()));
+        }
+    }
+    workloads.iter().filter_map(|name| name.running(live.get(name)?.i64_at("spec/replicas")?)).collect()
 }
 
 fn ready_pods(workload: &Value) -> Option<i64> {

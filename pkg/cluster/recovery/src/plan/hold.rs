@@ -82,7 +82,7 @@ impl WritePlan {
     }
 
     /// Adds the workloads that must not start on the new data of the `refilled` claims, their volumes, and what an
-    /// interrupted run has stopped. While no object changes, the operations keep the pods away by themselves.
+    /// interrupted run has stopped. If only missing data returns, the operations keep the pods away by themselves.
     pub fn hold_workloads(&mut self, goal: &UndoGoal, live: &ObjectSet, refilled: &[ObjectKey]) {
         let mut volumes = volumes_in(live, goal.application.namespace());
         volumes.retain(|volume| {
@@ -91,7 +91,7 @@ impl WritePlan {
         });
         let guarded = Vec::from_iter(refilled.iter().chain(volumes.iter().map(|it| &it.claim)));
 
-        let changes_objects = self.has_work();
+        let needs_order = self.has_work() || goal.rewinds();
         for (name, saved) in live.all().filter(|(name, it)| name.kind != "pod" && is_source_of_pods(name, &it.object)) {
             let workload = &saved.object;
             let uses = |claim: &ObjectKey| claim.namespace == name.namespace && uses_claim(workload, &claim.name);
@@ -103,8 +103,8 @@ impl WritePlan {
             let would_start =
                 (reaches_data || self.recreated.contains(name)) && switch::stop_patch_with(workload, STOPPED).is_some();
 
-            let is_later = self.is_later(goal, name, workload);
-            if was_stopped || would_start && (changes_objects || is_later) {
+            if was_stopped || would_start && needs_order {
+                let is_later = self.is_later(goal, name, workload);
                 let stays_stopped = is_later && is_switched(workload) && !self.does(Delete, name);
                 self.steps.push((if stays_stopped { Stop } else { Hold }, prepare(&saved.plural, workload, live)));
             }

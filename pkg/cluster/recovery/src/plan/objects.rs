@@ -8,7 +8,6 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
 use backup_coverage::unfinished::{APPLICATION_MARK, NAMESPACE_MARK};
 use backup_coverage::{RunningWorkload, WorkloadName};
-use client::ObjectKey;
 use export::{Omission, SavedObject, built_in_kind};
 use import::switch;
 use jiff::Timestamp;
@@ -287,15 +286,6 @@ impl ObjectSet {
     pub fn within<'a>(&'a self, namespace: &str) -> impl Iterator<Item = (&'a ObjectName, &'a Value)> + use<'a> {
         let end = ObjectName::new(&format!("{namespace}\0"), "", "");
         self.0.range(ObjectName::new(namespace, "", "")..end).map(|(name, saved)| (name, &saved.object))
-    }
-
-    /// The workloads that should run once these claims have their data.
-    pub fn users_of(&self, claims: &[ObjectKey]) -> Vec<RunningWorkload> {
-        let users = claims.iter().flat_map(|claim| {
-            self.within(&claim.namespace)
-                .filter(|(name, it)| name.is_workload() && self.returns(name) && uses_claim(it, &claim.name))
-        });
-        users.filter_map(|(name, workload)| name.running(workload.i64_at("spec/replicas")?)).collect()
     }
 
     /// Why an object of this set does not return.

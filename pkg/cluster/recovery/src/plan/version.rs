@@ -10,7 +10,11 @@ use super::helm;
 use super::objects::{ObjectName, RELEASE, has_same_pods};
 
 pub fn images_of(workload: &Value) -> BTreeSet<&str> {
-    workload_needs::pod_spec(workload).array_at("containers").iter().map(|container| container.str_at("image")).collect()
+    workload_needs::pod_spec(workload)
+        .array_at("containers")
+        .iter()
+        .map(|container| container.str_at("image"))
+        .collect()
 }
 
 impl Application {

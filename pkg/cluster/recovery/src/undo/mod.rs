@@ -25,7 +25,7 @@ use crate::mark;
 use crate::plan::application::{Application, anchor};
 use crate::plan::choice::{ChosenGoal, UndoOrigin, VersionRow};
 use crate::plan::data::DataPlan;
-use crate::plan::goal::UndoGoal;
+use crate::plan::goal::{UndoGoal, running_with};
 use crate::plan::hold::volumes_in;
 use crate::plan::mismatch::Mismatch;
 use crate::plan::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, command_for};
@@ -188,7 +188,7 @@ impl<'a> UndoPlanner<'a> {
         left_held.retain(|volume| volume.record.awaits_objects && other.is_none());
 
         let ran = if goal.application.is_only_data() {
-            self.live.users_of(&data.refilled())
+            running_with(&self.live, &data.refilled())
         } else {
             goal.running(&self.live)
         };

@@ -147,3 +147,15 @@ fn a_client_without_a_claim_stops_while_its_database_goes_back() {
     let plan = shop.plan(&UndoGoal::new(both, at(2000), DataTarget::Before(at(2000))), &["wiki"]);
     assert_eq!(names(&plan, Hold), "deployment/web deployment/wiki");
 }
+
+#[test]
+fn a_client_stops_also_if_only_the_data_goes_back() {
+    let mut shop = Shop::with_operator();
+    shop.create(json!({"kind": "Deployment", "name": "web", "spec": {"replicas": 1, "template": {"spec": {}}}}));
+    let both = Application::find_all(&shop.live, &[name("deployment/web"), name("release/wiki")]).unwrap();
+
+    let goal = UndoGoal::new(both, at(2000), DataTarget::Before(at(2000)));
+    assert_eq!(names(&shop.plan(&goal, &["wiki"]), Hold), "deployment/web deployment/wiki");
+    // Neither has a ready pod, before or now.
+    assert_eq!(Vec::from_iter(goal.running(&shop.live).into_iter().map(|it| it.workload.name)), ["web", "wiki"]);
+}
