@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use crate::context::{ServerContext, token_issuer};
 use crate::lossy_links::LossyLinks;
+use crate::snapshots::SnapshotApi;
 use crate::token_signer::token_signer;
 use crate::{clients, local_node, loops, volume_copies};
 
@@ -24,14 +25,14 @@ pub fn start(
     context: &ServerContext,
     server: &apiserver::Server,
     node: &LocalNode,
-    keeper: &backup::SnapshotKeeper,
+    snapshots: &SnapshotApi,
     links: &LossyLinks,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     let options = &context.current_options();
     let identity = identity::saved_lease_identity(&options.common.data_dir.join("server/identity"))?;
     let admin = clients::admin(server);
-    let has_others = !keeper.storage().is_alone();
+    let has_others = !snapshots.0.storage().is_alone();
     if !options.disable_scheduler {
         let user = UserInfo::new("system:kube-scheduler", []);
         let config = scheduler::Config {
@@ -70,7 +71,7 @@ pub fn start(
             signers: None,
             token_signer: Some(token_signer(token_issuer(options, context.pki.service_keys()))),
             local_storage: local_storage(options)?,
-            volume_copies: Some(volume_copies::settings(context, server, keeper, &admin)?),
+            volume_copies: Some(volume_copies::settings(context, server, snapshots, &admin)?),
             load_balancer: load_balancer(options),
         };
         let pki = context.pki.clone();

@@ -6,19 +6,18 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use backup::SnapshotKeeper;
 use k8s_openapi::api::core::v1::Secret;
-use offsite::OffsiteTarget;
 use tokio::sync::{Mutex, watch};
 use volume_api::job::{JobDispatch, JobError, JobOutcome, JobTransport, Progress, SavePurpose, SaveTask, Task};
+
+use crate::snapshots::SnapshotApi;
 
 /// These snapshots have a name of their own, so they push out no others. A server keeps only its newest one.
 const NAME: &str = "new-pvc";
 
 pub struct SnapshotAfterFirstBackup {
     transport: Arc<dyn JobTransport>,
-    keeper: SnapshotKeeper,
-    offsite: Option<OffsiteTarget>,
+    snapshots: SnapshotApi,
     /// Backups that end together share one snapshot.
     saving: Mutex<()>,
 }
@@ -36,14 +35,14 @@ fn keys_of(task: &Task) -> Vec<String> {
 }
 
 impl SnapshotAfterFirstBackup {
-    pub fn new(transport: Arc<dyn JobTransport>, keeper: SnapshotKeeper, offsite: Option<OffsiteTarget>) -> Self {
-        Self { transport, keeper, offsite, saving: Mutex::default() }
+    pub fn new(transport: Arc<dyn JobTransport>, snapshots: SnapshotApi) -> Self {
+        Self { transport, snapshots, saving: Mutex::default() }
     }
 
     async fn save_if_lacking(&self, keys: &[String]) -> anyhow::Result<()> {
         for key in keys {
             let _only = self.saving.lock().await;
-            if backup::schedule::lacks(&self.keeper, key).await {
+            if backup::schedule::lacks(&self.snapshots.0, key).await {
                 self.save().await?;
             }
         }
@@ -52,12 +51,12 @@ impl SnapshotAfterFirstBackup {
 
     /// The uploader repeats an upload that fails here.
     async fn save(&self) -> anyhow::Result<()> {
-        let keeper = &self.keeper;
+        let keeper = &self.snapshots.0;
         keeper.check_state()?;
         let saved = keeper.save(NAME, Arc::default()).await?;
         keeper.prune(NAME, 1).await?;
 
-        if let Some(offsite) = &self.offsite {
+        if let Some(offsite) = self.snapshots.offsite() {
             offsite.upload(keeper, &saved).await?;
             offsite.bucket.prune(keeper.storage().cluster_id(), NAME, keeper.node(), 1).await?;
         }

@@ -219,7 +219,7 @@ impl RunningServer<'_> {
             ingress::remove_unused_classes(&options, self.admin.clone(), shutdown);
             ingress::start_acme(self.context, self.server, !self.storage.is_alone(), shutdown)?;
         }
-        elected_loops::start(self.context, self.server, self.node, &self.snapshots.0, &self.links, shutdown)
+        elected_loops::start(self.context, self.server, self.node, &self.snapshots, &self.links, shutdown)
     }
 
     async fn stop(self, machine: Option<kubelet::shutdown::ShutdownSettings>) {

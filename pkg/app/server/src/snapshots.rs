@@ -73,6 +73,11 @@ impl SnapshotApi {
         Ok(offsite)
     }
 
+    /// All uploads of a server must go through this one, which keeps two of the same snapshot apart.
+    pub fn offsite(&self) -> Option<OffsiteTarget> {
+        self.targets().offsite
+    }
+
     fn targets(&self) -> BackupTargets {
         self.1.lock().clone()
     }
@@ -131,7 +136,7 @@ impl SnapshotService for SnapshotApi {
         directory::check_name(&request.name).map_err(api_error)?;
         let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
         let keeper = self.0.clone();
-        let offsite = self.targets().offsite;
+        let offsite = self.offsite();
         let saving = Arc::<SaveHandle>::default();
         let watched = saving.clone();
         let task = spawn_returning(async move {

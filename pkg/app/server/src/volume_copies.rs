@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
-use backup::SnapshotKeeper;
 use backup::keeper::snapshot_directory;
 use client::Client;
 use config::ServerOptions;
@@ -17,6 +16,7 @@ use crate::backup_address::BucketLocator;
 use crate::backup_home::BackupHome;
 use crate::context::ServerContext;
 use crate::first_backups::SnapshotAfterFirstBackup;
+use crate::snapshots::SnapshotApi;
 
 pub fn check(options: &ServerOptions) -> anyhow::Result<()> {
     ensure!(
@@ -45,7 +45,7 @@ fn destination(options: &ServerOptions, place: &BackupPlace) -> String {
 pub fn settings(
     context: &ServerContext,
     server: &apiserver::Server,
-    keeper: &SnapshotKeeper,
+    api: &SnapshotApi,
     admin: &Client,
 ) -> anyhow::Result<VolumeCopySettings> {
     let options = &context.current_options();
@@ -57,7 +57,7 @@ pub fn settings(
 
     let makes_backups = options.volumes.volume_backups;
     let home =
-        BackupHome { server: context.node_name.clone(), keeper: keeper.clone(), admin: admin.clone(), makes_backups };
+        BackupHome { server: context.node_name.clone(), keeper: api.0.clone(), admin: admin.clone(), makes_backups };
     let cluster = home.timeline().id;
     let directory = snapshot_directory(&options.common.data_dir, snapshots.snapshot_dir.as_deref());
     let place = BackupPlace::new(bucket.map(Into::into), directory);
@@ -70,8 +70,7 @@ pub fn settings(
     let relay = Arc::new(VolumeRelay::new(dial, place, options.volumes.limits(), Arc::new(home)));
     let mut transport: Arc<dyn JobTransport> = relay.clone();
     if !options.offsite.log_archive {
-        // The relay's client of the bucket belongs to its own thread.
-        transport = Arc::new(SnapshotAfterFirstBackup::new(transport, keeper.clone(), options.offsite.open()?));
+        transport = Arc::new(SnapshotAfterFirstBackup::new(transport, api.clone()));
     }
     Ok(VolumeCopySettings {
         cluster,

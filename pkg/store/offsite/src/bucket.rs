@@ -58,7 +58,7 @@ impl Bucket {
         settings.check()?;
         let transport = S3Transport::new(settings.authority.as_deref(), settings.verifies).map_err(|e| wrong(&e))?;
         let has_answered = transport.has_answered.clone();
-        let versions = Some(Arc::new(VersionLister::new(settings, transport.clone())?));
+        let versions = Some(Arc::new(settings.version_lister(transport.clone())?));
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&settings.bucket)
             .with_region(&settings.region)
@@ -152,6 +152,11 @@ impl Bucket {
 
     fn path(&self, name: &str) -> Path {
         self.directory.parts().chain(Path::from(name).parts()).collect()
+    }
+
+    /// The URL of the bucket, without the folder.
+    pub fn url(&self) -> &str {
+        self.versions.as_ref().map_or("", |versions| &versions.url)
     }
 
     /// `s3://BUCKET/FOLDER/NAME`

@@ -4,7 +4,11 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
+use object_store::aws::AwsCredential;
+
 use crate::Error;
+use crate::transport::S3Transport;
+use crate::versions::VersionLister;
 
 pub const AMAZON: &str = "s3.amazonaws.com";
 /// This provider refuses a bucket's name in the path.
@@ -88,8 +92,17 @@ impl S3Settings {
         Ok(Some(url.replacen("://", &format!("://{}.", self.bucket), 1)))
     }
 
+    pub(crate) fn version_lister(&self, transport: S3Transport) -> Result<VersionLister, Error> {
+        let credential = AwsCredential {
+            key_id: self.access_key.clone(),
+            secret_key: self.secret_key.clone(),
+            token: self.session_token.clone(),
+        };
+        Ok(VersionLister { transport, url: self.bucket_url()?, region: self.region.clone(), credential })
+    }
+
     /// The URL to which requests for the whole bucket go.
-    pub(crate) fn bucket_url(&self) -> Result<String, Error> {
+    fn bucket_url(&self) -> Result<String, Error> {
         let Self { bucket, region, .. } = self;
         Ok(match (self.url()?, self.is_virtual_hosted()) {
             (Some(url), true) => format!("{url}/"),

@@ -10,6 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use crate::checksum::Checksum;
 use crate::keys::{self, RecoveryKey};
 use crate::objects::{BucketObject, SnapshotDescription};
+use crate::versions::EmptiedFolder;
 use crate::{Bucket, Error};
 
 /// How many requests run at once.
@@ -66,6 +67,20 @@ impl Bucket {
             };
             stream::iter(self.remotes(&self.list().await?).await?).map(judge).buffered(PARALLEL).try_collect().await
         })
+    }
+
+    /// For a folder without snapshots. It fails if they are behind delete markers, or may be.
+    pub async fn check_not_emptied(&self) -> Result<(), Error> {
+        let Some(lister) = &self.versions else { return Ok(()) };
+        let folder = String::from_iter(self.directory.parts().map(|part| format!("{}/", part.as_ref())));
+        let listed = tokio::time::timeout(self.timeout, lister.hidden_versions(&folder)).await;
+        match listed.unwrap_or_else(|late| Err(late.into())) {
+            Ok(versions) if !versions.has_snapshot => Ok(()),
+            Ok(versions) => {
+                Err(Error::Emptied(Box::new(EmptiedFolder { bucket: self.name.clone(), folder, versions })))
+            }
+            Err(why) => Err(Error::PerhapsEmptied { location: self.location(""), why: why.to_string() }),
+        }
     }
 
     /// The snapshots among the objects of [`Self::list`], oldest first.

@@ -13,7 +13,6 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tower::BoxError;
 
 use crate::transport::S3Transport;
-use crate::{Bucket, Error, S3Settings};
 
 /// A page has 1,000 versions.
 const PAGES_MAX: usize = 2000;
@@ -21,23 +20,23 @@ const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// The way to a bucket for requests that `object_store` lacks.
 pub(crate) struct VersionLister {
-    transport: S3Transport,
-    url: String,
-    region: String,
-    credential: AwsCredential,
+    pub transport: S3Transport,
+    pub url: String,
+    pub region: String,
+    pub credential: AwsCredential,
 }
 
 /// A folder whose snapshots are all behind delete markers.
 #[derive(Debug)]
 pub struct EmptiedFolder {
-    bucket: String,
-    folder: String,
-    versions: HiddenVersions,
+    pub(crate) bucket: String,
+    pub(crate) folder: String,
+    pub(crate) versions: HiddenVersions,
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct HiddenVersions {
-    has_snapshot: bool,
+pub(crate) struct HiddenVersions {
+    pub has_snapshot: bool,
     /// When the newest object that is hidden now was written. The folder was still whole then.
     last_write: Timestamp,
     last_deletion: Timestamp,
@@ -70,39 +69,9 @@ impl HiddenVersions {
     }
 }
 
-impl Bucket {
-    /// The URL of the bucket, without the folder.
-    pub fn url(&self) -> &str {
-        self.versions.as_ref().map_or("", |versions| &versions.url)
-    }
-
-    /// For a folder without snapshots. It fails if they are behind delete markers, or may be.
-    pub async fn check_not_emptied(&self) -> Result<(), Error> {
-        let Some(lister) = &self.versions else { return Ok(()) };
-        let folder = String::from_iter(self.directory.parts().map(|part| format!("{}/", part.as_ref())));
-        let listed = tokio::time::timeout(self.timeout, lister.hidden_versions(&folder)).await;
-        match listed.unwrap_or_else(|late| Err(late.into())) {
-            Ok(versions) if !versions.has_snapshot => Ok(()),
-            Ok(versions) => {
-                Err(Error::Emptied(Box::new(EmptiedFolder { bucket: self.name.clone(), folder, versions })))
-            }
-            Err(why) => Err(Error::PerhapsEmptied { location: self.location(""), why: why.to_string() }),
-        }
-    }
-}
-
 impl VersionLister {
-    pub fn new(settings: &S3Settings, transport: S3Transport) -> Result<Self, Error> {
-        let credential = AwsCredential {
-            key_id: settings.access_key.clone(),
-            secret_key: settings.secret_key.clone(),
-            token: settings.session_token.clone(),
-        };
-        Ok(Self { transport, url: settings.bucket_url()?, region: settings.region.clone(), credential })
-    }
-
     /// `prefix` is empty, or a folder with a slash at its end.
-    async fn hidden_versions(&self, prefix: &str) -> Result<HiddenVersions, BoxError> {
+    pub async fn hidden_versions(&self, prefix: &str) -> Result<HiddenVersions, BoxError> {
         let mut found = HiddenVersions::default();
         let mut query = vec![("prefix", prefix.to_owned())];
         for _ in 0..PAGES_MAX {

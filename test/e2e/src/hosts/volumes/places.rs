@@ -164,6 +164,9 @@ fn add_claims(server: &Host, bucket: &bucket::Server) -> anyhow::Result<()> {
     let count = bucket.state().objects.keys().filter(|key| key.starts_with("outside/new-pvc-")).count();
     ensure!(count == 2, "one snapshot and its description should be left, not {count} objects");
 
+    let damage = server.kubectl()?.run("get events --field-selector=reason=BackupDamaged -o name")?;
+    ensure!(damage.trim().is_empty(), "two uploads of one snapshot have met");
+
     let named = ["lacks the PVC shop/orders", "lacks the PVC shop/stock", "`coracle recover -n shop`"];
     says(server, &format!("backup test {FILE} {earlier}"), &named)?;
     says(server, &format!("recover {FILE} {earlier} --dry-run"), &named)
