@@ -90,7 +90,8 @@ impl Error {
             (None, _) => text.lines().next().unwrap_or_default().chars().take(300).collect(),
         };
 
-        let is_temporary = causes().any(|cause| cause.is::<TemporaryFault>());
+        // MinIO reports a full disk as an internal error.
+        let is_temporary = causes().any(|cause| cause.is::<TemporaryFault>()) && !why.contains("no space left");
         if is_temporary { Self::Unavailable { location, why } } else { Self::Bucket { location, why } }
     }
 
