@@ -1,13 +1,15 @@
 //! Backups have the objects of their moment, follow upgrades, and give their room back. The server has no bucket, and a small
 //! disk for its backups.
 
+use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::application::Application;
-use super::{lean_hosts, refused, text};
+use super::undo::DEFINITION;
+use super::{lean_hosts, refused, row_in, text};
 use crate::helm::Helm;
 use crate::hosts::Host;
 use crate::hosts::scenarios::explained;
@@ -28,6 +30,16 @@ apiVersion: v1
 kind: ConfigMap
 metadata: {name: vault}
 data: {version: "{{ .Values.version }}"}
+{{- range until 20 }}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: "page-{{ . }}"}}
+{{- end }}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: vault, namespace: kube-system}}
+---
+{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: vault}}
+---
+{apiVersion: example.com/v1, kind: Db, metadata: {name: vault}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -77,6 +89,8 @@ pub fn keep_objects_and_data() -> anyhow::Result<()> {
         step("an upgrade brings a backup, also after a restart", || one_upgrade(&mut hosts[0], &helm))?;
         step("ten quick upgrades bring few", || many_upgrades(&hosts[0], &helm))?;
         step("the objects outlive their release and all snapshots", || uninstallation(&hosts[0], &helm))?;
+        step("a backup during an upgrade says so", || upgrade_during_backup(&hosts[0], &helm))?;
+        step("the data gets its backup without the objects", || unwritable_objects(&hosts[0]))?;
         step("one command cleans up", || clean_up(&hosts[0]))
     })
 }
@@ -132,6 +146,8 @@ fn full_disk(hosts: &[Host]) -> anyhow::Result<()> {
 
 fn one_upgrade(server: &mut Host, helm: &Helm) -> anyhow::Result<()> {
     let k = server.kubectl()?;
+    k.apply(DEFINITION)?;
+    k.run("wait --for=condition=Established crd/dbs.example.com")?;
     helm.run("install vault ./vault --create-namespace --set version=1 --wait")?;
     k.run("-n vault wait --for=condition=BackedUp pvc/data-vault-0 --timeout=2m")?;
     ensure!(after_upgrades(server)? == 0, "the installation has got a second backup");
@@ -171,6 +187,7 @@ fn uninstallation(server: &Host, helm: &Helm) -> anyhow::Result<()> {
         server.coracle("volume backup -n vault --all --expire")?;
     }
     k.run("delete namespace vault")?;
+    k.run("delete crd dbs.example.com")?;
     k.until("get pv -o name", |names| names.trim().is_empty())?;
     ensure!(after_upgrades(server)? == 0, "older backups are left: {:?}", listed(server, "vault", "versions")?);
     for snapshot in listed(server, "vault", "snapshots")? {
@@ -181,7 +198,37 @@ fn uninstallation(server: &Host, helm: &Helm) -> anyhow::Result<()> {
     let seen = k.until_ok("-n vault exec vault-0 -- sh -c 'grep -qx $KEY /data/key && cat /data/schema'")?;
     let version = k.run("-n vault get configmap vault -o jsonpath={.data.version}")?;
     ensure!([seen.trim(), version.trim()] == ["12"; 2], "version {version} runs on the schema {seen}");
+    k.run("-n vault get db/vault clusterrole/vault configmap/page-9")?;
+    k.run("-n kube-system get configmap/vault").map(drop)
+}
+
+fn upgrade_during_backup(server: &Host, helm: &Helm) -> anyhow::Result<()> {
+    let k = server.kubectl()?;
+    let hook = "pre.hook.backup.velero.io";
+    let command = json!(["sh", "-c", "[ -e /gate ] || { mkfifo /gate; cat /gate; }"]);
+    k.run(&format!("-n vault annotate pod vault-0 {hook}/timeout=2m '{hook}/command={command}'"))?;
+    let mut backup = server.command(&server.program).args("volume backup -n vault --all".split(' ')).spawn()?;
+    k.until_ok("-n vault exec vault-0 -- ls /gate")?;
+    upgrade(&k, helm, "--set version=13")?;
+    k.run("-n vault exec vault-0 -- sh -c 'echo >/gate'")?;
+    ensure!(backup.wait()?.success(), "the backup has failed");
+
+    let output =
+        server.command(&server.program).args("recover -n vault release/vault --dry-run".split(' ')).output()?;
+    ensure!(String::from_utf8_lossy(&output.stdout).contains("during an upgrade"), "{output:?}");
     Ok(())
+}
+
+fn unwritable_objects(server: &Host) -> anyhow::Result<()> {
+    let volume = row_in(server, "vault", "data-vault-0")?["volume"].clone();
+    let folder = server.path(&format!("{SNAPSHOTS}/volumes/vault_data-vault-0_{}/objects", text(&volume)));
+    let aside = folder.with_extension("aside");
+    fs::rename(&folder, &aside)?;
+    fs::write(&folder, "")?;
+    server.coracle("volume backup -n vault --all")?;
+    refused(server, "status", &["vault/data-vault-0", "lacks the objects"])?;
+    fs::remove_file(&folder)?;
+    Ok(fs::rename(aside, folder)?)
 }
 
 fn clean_up(server: &Host) -> anyhow::Result<()> {

@@ -41,7 +41,7 @@ spec:
 /// Without a space, it can be an argument of Helm.
 const RUIN: &str = "echo\truined>/data/db";
 const ROLE: &str = "---\napiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: wiki}\n";
-const DEFINITION: &str = "
+pub(super) const DEFINITION: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: dbs.example.com}

@@ -192,7 +192,7 @@ fn damage(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     // A restore that finds damage brings a backup that heals it.
     let condition = "-n damaged get pvc data-db-0 -o jsonpath={.status.conditions[0].lastProbeTime}";
     let before = k.run(condition)?;
-    app.refused("restore data-db-0 --replace", &["damaged/data-db-0", "\"/photo\"", "--salvage"])?;
+    app.refused("restore data-db-0 --as whole", &["damaged/", "\"/photo\"", "--salvage"])?;
     k.until(condition, |time| time.trim() > before.trim())?;
     repository.restic("check --read-data")?;
     app.volume("backup data-db-0 --verify")?;

@@ -63,7 +63,9 @@ fn new_claims(hosts: &mut [Host]) -> anyhow::Result<()> {
     app.write("backup")?;
     app.volume("backup data-db-0")?;
     app.write("set-aside")?;
-    app.volume(&format!("restore data-db-0 --version {}", version(&hosts[0], "kinds", "backup")?))?;
+    // The restore adds later backups.
+    let backup = version(&hosts[0], "kinds", "backup")?;
+    app.volume(&format!("restore data-db-0 --version {backup}"))?;
     app.expect("backup")?;
     app.write("standby")?;
     app.volume("standby data-db-0 --interval 1h")?;
@@ -71,7 +73,8 @@ fn new_claims(hosts: &mut [Host]) -> anyhow::Result<()> {
     app.write("current")?;
 
     for kind in ["backup", "set-aside", "standby", "current"] {
-        app.volume(&format!("restore data-db-0 --as {kind} --version {}", version(&hosts[0], "kinds", kind)?))?;
+        let id = if kind == "backup" { backup.clone() } else { version(&hosts[0], "kinds", kind)? };
+        app.volume(&format!("restore data-db-0 --as {kind} --version {id}"))?;
         let row = row_in(&hosts[0], "kinds", kind)?;
         let host = hosts.iter().find(|host| row["node"] == host.name).context("no node")?;
         let found = fs::read_to_string(host.path(text(&row["path"])).join("db"))?;

@@ -168,6 +168,7 @@ impl VolumeCopyController {
         self.update(&repository.volume, |volume| {
             volume.record.backup.fail(now, "a restore has found damage");
             volume.record.backup.reads_all = true;
+            volume.record.backup.occasion = None;
         })
         .await
     }
