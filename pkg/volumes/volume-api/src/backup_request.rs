@@ -2,9 +2,8 @@
 
 use crate::record::VolumeRecord;
 
-/// These end the request's ID, because an earlier server would drop a new field. Such a server keeps the backup.
+/// It ends the request's ID, because an earlier server would drop a new field. Such a server keeps the backup.
 const EXPIRING: &str = "-expiring";
-const BEFORE_RESTORE: &str = "-before-restore";
 
 /// If two requests share a backup, the later variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,27 +16,43 @@ pub enum BackupLifetime {
 }
 
 impl VolumeRecord {
-    /// The new request replaces an open one, and so takes over its lifetime if that is longer.
+    /// The new request replaces an open one, and so takes over its wish for a backup that stays.
     pub fn request_backup(&mut self, id: &str, lifetime: BackupLifetime) {
-        let ending = match lifetime.max(self.requested_lifetime().unwrap_or(lifetime)) {
-            BackupLifetime::ByRetention => EXPIRING,
-            BackupLifetime::BeforeRestore => BEFORE_RESTORE,
-            BackupLifetime::UntilDeleted => "",
-        };
-        self.backup_request = Some(format!("{id}{ending}"));
+        match lifetime {
+            BackupLifetime::BeforeRestore => self.request_before_restore = Some(format!("{id}-before-restore")),
+            BackupLifetime::ByRetention if !self.wants_lasting_backup() => {
+                self.backup_request = Some(format!("{id}{EXPIRING}"));
+            }
+            _ => self.backup_request = Some(id.to_owned()),
+        }
     }
 
     pub fn open_backup_request(&self) -> Option<&String> {
-        self.backup_request.as_ref().filter(|request| Some(*request) != self.backup.served.as_ref())
+        let mut requests = self.backup_request.iter().chain(&self.request_before_restore);
+        requests.find(|request| Some(*request) != self.backup.served.as_ref())
     }
 
     /// The lifetime that the open request asks for.
     pub fn requested_lifetime(&self) -> Option<BackupLifetime> {
         Some(match self.open_backup_request()? {
+            request if self.request_before_restore.as_ref() == Some(request) => BackupLifetime::BeforeRestore,
             request if request.ends_with(EXPIRING) => BackupLifetime::ByRetention,
-            request if request.ends_with(BEFORE_RESTORE) => BackupLifetime::BeforeRestore,
             _ => BackupLifetime::UntilDeleted,
         })
+    }
+
+    /// Removes the request that the last backup has served, or all if the volume gets no backup.
+    pub fn end_backup_requests(&mut self, gets_backups: bool) {
+        for request in [&mut self.backup_request, &mut self.request_before_restore] {
+            if !gets_backups || *request == self.backup.served {
+                *request = None;
+            }
+        }
+    }
+
+    /// Whether the controller knows [`BackupLifetime::BeforeRestore`]. One of 0.5.0 does not, and follows no upgrades either.
+    pub fn can_back_up_before_restore(&self) -> bool {
+        self.upgrades.versions.is_some()
     }
 
     pub fn wants_lasting_backup(&self) -> bool {
@@ -56,13 +71,25 @@ mod tests {
             (ByRetention, ByRetention, ByRetention),
             (UntilDeleted, ByRetention, UntilDeleted),
             (ByRetention, UntilDeleted, UntilDeleted),
-            (BeforeRestore, ByRetention, BeforeRestore),
-            (UntilDeleted, BeforeRestore, UntilDeleted),
         ] {
             let mut record = VolumeRecord::default();
             record.request_backup("1", first);
             record.request_backup("2", second);
             assert_eq!(record.requested_lifetime(), Some(lifetime), "{first:?}, then {second:?}");
+        }
+    }
+
+    #[test]
+    fn a_restore_gets_a_backup_of_its_own_that_an_earlier_server_ignores() {
+        let mut record = VolumeRecord::default();
+        record.request_backup("1", BeforeRestore);
+        assert_eq!(record.backup_request, None);
+
+        record.request_backup("2", UntilDeleted);
+        for lifetime in [Some(UntilDeleted), Some(BeforeRestore), None] {
+            assert_eq!(record.requested_lifetime(), lifetime);
+            record.backup.served = record.open_backup_request().cloned();
+            record.end_backup_requests(true);
         }
     }
 

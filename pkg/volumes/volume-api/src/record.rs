@@ -27,6 +27,9 @@ pub struct VolumeRecord {
     /// Asks for a backup now. The controller removes it when a backup that began later has ended.
     #[serde(skip_serializing_if = "is_default")]
     pub backup_request: Option<String>,
+    /// The same for a backup before a restore. A server of 0.5.0 must not see it: its restore would take that very backup.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request_before_restore: Option<String>,
     /// The claim had opted out at the last time of the schedule.
     #[serde(skip_serializing_if = "is_default")]
     pub is_excluded: bool,

@@ -38,7 +38,7 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdic
         record.follows_pod = false;
     }
     if !volume.is_bound() {
-        record.backup_request = None;
+        record.end_backup_requests(false);
         record.awaits_objects = false;
     }
 

@@ -130,6 +130,7 @@ impl VolumeCopyController {
         let record = &volume.record;
         if self.settings.backups.is_none()
             && record.backup_request.is_none()
+            && record.request_before_restore.is_none()
             && !record.backup.is_expected
             && !record.holds_bucket
         {
@@ -190,9 +191,7 @@ impl VolumeCopyController {
         if !is_wanted {
             state.failure = None;
         }
-        if !is_wanted || record.backup_request == state.served {
-            record.backup_request = None;
-        }
+        record.end_backup_requests(is_wanted);
     }
 
     fn backup_due(&self, volume: &LocalVolume) -> Option<DueBackup> {
