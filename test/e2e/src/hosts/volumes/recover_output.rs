@@ -23,17 +23,21 @@ pub(super) struct BackupRow {
     pub time: Timestamp,
     /// Helm's revision, or `-`.
     pub revision: String,
-    pub line: String,
+    pub note: String,
 }
 
 impl BackupRow {
-    fn parse(line: &str) -> Option<Self> {
+    pub fn has_data(&self) -> bool {
+        !self.note.contains("objects only")
+    }
+
+    fn parse(line: &str, note_column: usize) -> Option<Self> {
         let mut cells = line.split_whitespace();
         Some(Self {
             id: cells.next()?.to_owned(),
             time: cells.next()?.parse().ok()?,
             revision: cells.next()?.to_owned(),
-            line: line.to_owned(),
+            note: line.get(note_column..).unwrap_or_default().trim().to_owned(),
         })
     }
 }
@@ -83,9 +87,11 @@ impl RecoverOutput {
 
     /// The table of backups, which must have a row, and must begin with the oldest.
     pub fn rows(&self) -> anyhow::Result<Vec<BackupRow>> {
-        let table = self.text.lines().skip_while(|line| !line.split_whitespace().eq(HEADER));
-        let rows: Vec<BackupRow> = table.skip(1).map_while(BackupRow::parse).collect();
-        ensure!(!rows.is_empty(), "no table of backups is printed");
+        let mut table = self.text.lines().skip_while(|line| !line.split_whitespace().eq(HEADER));
+        let note_column =
+            table.next().and_then(|header| header.find("NOTE")).context("no table of backups is printed")?;
+        let rows: Vec<BackupRow> = table.map_while(|line| BackupRow::parse(line, note_column)).collect();
+        ensure!(!rows.is_empty(), "the table of backups is empty");
         ensure!(rows.is_sorted_by_key(|row| row.time), "the backups are not in the order of their times");
         Ok(rows)
     }

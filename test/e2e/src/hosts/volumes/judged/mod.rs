@@ -2,7 +2,8 @@
 //! and is Ready only if version, schema and password agree. The seed chooses its upgrades, mistakes and losses.
 //!
 //! After each recovery, the application must work, with the orders of the backup that was restored. Only where the user
-//! asks for a state that never worked, or a loss has taken the data that fits, may the output name it instead.
+//! asks for a state that never worked, or the objects and the data that are left do not fit, may the output
+//! name it instead.
 
 mod history;
 mod neighbour;
@@ -76,7 +77,7 @@ impl Judge<'_> {
         let backup = self.prepare(episode)?;
         match episode.event {
             Event::BadUpgrade(upgrade) => self.undo_upgrade(episode, &backup, upgrade),
-            Event::Uninstallation { deletes_claim } => self.undo_uninstallation(episode, deletes_claim),
+            Event::Uninstallation { deletes_claim } => self.undo_uninstallation(episode, &backup, deletes_claim),
             Event::Reinstallation { deletes_claim } => self.undo_reinstallation(episode, &backup, deletes_claim),
             Event::AnyRow { number } => self.take_any_row(episode, number),
             Event::Copy => self.copy(episode, &backup, &format!("trial-{number}")),
@@ -112,10 +113,9 @@ impl Judge<'_> {
     fn command_for_row(&self, episode: &Episode, backup: &FirstBackup) -> anyhow::Result<String> {
         let undo = self.with_key(episode, UNDO);
         let rows = RecoverOutput::attempt(self.server(), &format!("{undo} --dry-run"))?.rows()?;
-        // An earlier backup of the same second lacks the last order.
-        let mut rows = rows.iter().filter(|row| row.time >= backup.began && !row.line.contains("objects only"));
-        let first = rows.next().context("the table hides the backup")?;
-        let row = rows.take_while(|row| row.time == first.time).last().unwrap_or(first);
+        // The backups that nobody has asked for have a note.
+        let row = rows.iter().find(|row| row.time >= backup.began && row.note.is_empty());
+        let row = row.context("the table hides the backup")?;
         Ok(format!("{undo} --version {} --yes", row.id))
     }
 
@@ -184,12 +184,25 @@ impl Judge<'_> {
         self.recover(&self.command_for_row(episode, backup)?, &backup.states[..1]).map(drop)
     }
 
-    fn undo_uninstallation(&mut self, episode: &Episode, deletes_claim: bool) -> anyhow::Result<()> {
-        let newest = self.shop.history.last()?;
+    fn undo_uninstallation(
+        &mut self,
+        episode: &Episode,
+        backup: &FirstBackup,
+        deletes_claim: bool,
+    ) -> anyhow::Result<()> {
+        let (undo, newest) = (self.with_key(episode, &format!("{UNDO} --yes")), self.shop.history.last()?);
         self.shop.uninstall(deletes_claim)?;
+        if episode.has_key || episode.good_upgrade.is_none() {
+            return self.recover(&undo, &[newest]).map(drop);
+        }
+
         // Without the key, only a backup has the objects of an upgrade, and this one may be too young for that.
-        let episode = Episode { has_key: episode.has_key || episode.good_upgrade.is_some(), ..*episode };
-        self.recover(&self.with_key(&episode, &format!("{UNDO} --yes")), &[newest]).map(drop)
+        let began = Timestamp::now();
+        let output = RecoverOutput::run(self.server(), &undo)?;
+        if !self.expect_working_or_named(began, &output)? {
+            self.recover(&self.command_for_row(episode, backup)?, &backup.states[..1])?;
+        }
+        Ok(())
     }
 
     fn undo_reinstallation(
@@ -199,6 +212,10 @@ impl Judge<'_> {
         deletes_claim: bool,
     ) -> anyhow::Result<()> {
         self.shop.uninstall(deletes_claim)?;
+        if deletes_claim {
+            // The volume goes after its last backup, which must not seem to have the data of the next installation.
+            self.shop.k.until("get pv -o jsonpath={..claimRef.namespace}", |all| !all.contains("shop"))?;
+        }
         self.shop.install(!deletes_claim)?;
         if !episode.chooses_row {
             let began = Timestamp::now();
@@ -218,7 +235,7 @@ impl Judge<'_> {
         let began = Timestamp::now();
         let output = RecoverOutput::run(self.server(), &format!("{undo} --version {} --yes", row.id))?;
         let is_of_row = output.restored_backup(CLAIM) == Some(row.time);
-        ensure!(is_of_row || row.line.contains("objects only"), "the data is not that of the row {}", row.line);
+        ensure!(is_of_row || !row.has_data(), "the data is not that of the row {row:?}");
         if self.expect_working_or_named(began, &output)? && !is_of_row {
             return Ok(());
         }

@@ -94,13 +94,13 @@ impl Shop {
         self.expect(began, &[ShopState { version: 1, orders: Vec::new() }])
     }
 
+    /// The last state does not end here, because later backups still have its data.
     pub fn uninstall(&mut self, deletes_claim: bool) -> anyhow::Result<()> {
         self.helm.run("uninstall shop")?;
         self.k.until("-n shop get pods -l app -o name", str::is_empty)?;
         if deletes_claim {
             self.k.run("-n shop delete pvc data-db-0")?;
         }
-        self.history.record_breakage();
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-# Version 2 ruins the data. `size` and `selector` are immutable fields. The hook writes `migration` into the data.
+# Version 2 ruins the data, and version 4 crashes. `size` and `selector` are immutable fields.
+# The hook writes `migration` into the data, and waits while that has the file `hold`.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: wiki, labels: {version: "{{ .Values.version }}"}}
@@ -32,6 +33,7 @@ spec:
           trap exit TERM
           [ -e /data/db ] || echo blank >/data/db
           [ $VERSION != 2 ] || echo ruined >/data/db
+          [ $VERSION != 4 ] || exit 1
           touch /started
           sleep 3600 & wait
 {{- if .Values.migration }}
@@ -49,5 +51,11 @@ spec:
       - name: main
         image: coracle.invalid/busybox:test
         volumeMounts: [{name: data, mountPath: /data}]
-        command: [sh, -c, 'echo {{ .Values.migration }} >/data/db; exit {{ .Values.exitCode | default 0 }}']
+        command:
+        - sh
+        - -c
+        - |
+          echo {{ .Values.migration }} >/data/db
+          while [ -e /data/hold ]; do sleep 1; done
+          exit {{ .Values.exitCode | default 0 }}
 {{- end }}

@@ -32,6 +32,8 @@ const CASES: &[(&str, &str, Case)] = &[
     ("an immutable ConfigMap is created again", "immutable", releases::immutable_config_map),
     ("a refused object stops the undo before its first change", "policy", releases::refused_objects),
     ("an undo hides no earlier backup", "debug", releases::second_upgrade),
+    ("an undo names an application that crashes before and after it", "crash", releases::crashing_revisions),
+    ("a backup during an upgrade is no goal", "during", releases::backup_during_upgrade),
     ("a failed revision is no goal", "hook", releases::failed_hook),
     ("a loss soon after an upgrade offers the objects that fit", "early-loss", releases::early_loss),
     ("a later loss finds a backup of the upgrade", "late-loss", releases::late_loss),

@@ -7,7 +7,7 @@ use k8s_openapi::jiff::Timestamp;
 use testkit::Wait;
 
 use super::Namespace;
-use crate::hosts::volumes::recover_output::RecoverOutput;
+use crate::hosts::volumes::recover_output::{BackupRow, RecoverOutput};
 use crate::hosts::volumes::{lose_directory, row_in, time};
 use crate::kubectl::eventually;
 
@@ -130,12 +130,50 @@ pub fn second_upgrade(namespace: &Namespace<'_>) -> anyhow::Result<()> {
     ensure!(undo.line_with("It will run")?.contains("revision 2"), "the plan does not name revision 2");
 
     let rows = namespace.recover("release/wiki --dry-run")?.rows()?;
-    for row in undo.rows()?.iter().filter(|row| !row.line.contains("objects only")) {
-        ensure!(rows.iter().any(|later| later.id == row.id), "the undo has hidden the row {}", row.line);
+    for row in undo.rows()?.iter().filter(|row| row.has_data()) {
+        ensure!(rows.iter().any(|later| later.id == row.id), "the undo has hidden the row {row:?}");
     }
-    let good = rows.iter().rfind(|row| row.revision == "1" && !row.line.contains("objects only"));
+    choose_first_revision(namespace, &rows)
+}
+
+fn choose_first_revision(namespace: &Namespace<'_>, rows: &[BackupRow]) -> anyhow::Result<()> {
+    let good = rows.iter().rfind(|row| row.revision == "1" && row.has_data());
     let id = &good.context("no backup of revision 1 is listed")?.id;
     check_first_revision(namespace, &namespace.recover(&format!("{UNDO} --version {id}"))?)
+}
+
+/// The same with a version that never becomes Ready, so the first undo cannot help.
+pub fn crashing_revisions(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    upgrade(namespace, "version=4")?;
+    let restarts = format!("-n {} get pod {POD} -o jsonpath={{..restartCount}}", namespace.name);
+    namespace.k.until(&restarts, |count| count.parse().is_ok_and(|count: u32| count > 0))?;
+    namespace.back_up()?;
+    upgrade(namespace, "version=4,log=debug")?;
+
+    let undo = namespace.recover(UNDO)?;
+    choose_first_revision(namespace, &undo.rows()?)?;
+    ensure!(undo.names_stopped_workload(namespace.name), "the first undo has not named the crashing application");
+    Ok(())
+}
+
+/// A scheduled backup meets a migration that is half done.
+pub fn backup_during_upgrade(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    namespace.kubectl(&format!("exec {POD} -- touch /data/hold"))?;
+    let helm = &namespace.helm;
+    std::thread::scope(|scope| {
+        scope.spawn(|| helm.run("upgrade wiki ./wiki --set version=2,migration=half-migrated"));
+        namespace.expect(POD, "1 half-migrated")?;
+        namespace.server.coracle(&format!("backup now -n {} --expire", namespace.name))?;
+        namespace.kubectl(&format!("exec {POD} -- rm /data/hold"))
+    })?;
+    namespace.expect(POD, "2 ruined")?;
+
+    let undo = namespace.recover(UNDO)?;
+    check_first_revision(namespace, &undo)?;
+    ensure!(undo.rows()?.iter().any(|row| row.note.contains("during an upgrade")), "the table lacks that backup");
+    Ok(())
 }
 
 /// A hook fails halfway, a scheduled backup follows, and then `helm rollback`.
@@ -148,7 +186,7 @@ pub fn failed_hook(namespace: &Namespace<'_>) -> anyhow::Result<()> {
 
     let undo = namespace.recover(UNDO)?;
     check_first_revision(namespace, &undo)?;
-    let is_marked = undo.rows()?.iter().any(|row| row.revision == "2" && row.line.contains("failed upgrade"));
+    let is_marked = undo.rows()?.iter().any(|row| row.revision == "2" && row.note.contains("failed upgrade"));
     ensure!(is_marked, "the table does not show the backup of the failed upgrade");
     Ok(())
 }
@@ -207,8 +245,8 @@ pub fn loss_after_undo(namespace: &Namespace<'_>) -> anyhow::Result<()> {
 
     wait_for_backup().until_blocking(|| {
         let now = namespace.recover("release/wiki --dry-run")?.rows()?;
-        let newest = now.iter().rfind(|row| !row.line.contains("objects only")).context("no backup is listed")?;
-        let is_new = rows.iter().all(|row| row.id != newest.id) && !newest.line.contains("before a restore");
+        let newest = now.iter().rfind(|row| row.has_data()).context("no backup is listed")?;
+        let is_new = rows.iter().all(|row| row.id != newest.id) && !newest.note.contains("before a restore");
         ensure!(is_new, "no backup has followed the undo");
         Ok(())
     })?;

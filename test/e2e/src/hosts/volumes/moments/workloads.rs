@@ -58,7 +58,7 @@ pub fn take_back(namespace: &Namespace<'_>) -> anyhow::Result<()> {
     namespace.recover("deployment/wiki --yes")?;
     namespace.expect("deployment/wiki", "1 schema-1 schema-1")?;
     let rows = namespace.recover("deployment/wiki --dry-run")?.rows()?;
-    ensure!(rows.iter().any(|row| row.line.contains("before a restore")), "the undo has no row");
+    ensure!(rows.iter().any(|row| row.note.contains("before a restore")), "the undo has no row");
 
     namespace.follow(&undo.take_back_command()?)?;
     namespace.expect("deployment/wiki", "2 schema-2 schema-2")
