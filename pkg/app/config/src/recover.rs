@@ -78,7 +78,7 @@ pub struct RecoverOptions {
     #[command(flatten)]
     pub source: SourceOptions,
     /// Further applications of the namespace that go back together with the first, such as its database
-    #[arg(value_name = "KIND/NAME")]
+    #[arg(value_name = "KIND/NAME", help_heading = None)]
     pub others: Vec<String>,
 }
 

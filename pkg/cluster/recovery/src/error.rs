@@ -41,10 +41,11 @@ pub enum RecoveryError {
     )]
     YoungNamespace(String),
     #[error(
-        "no backup has {name} in the namespace {namespace}{}; check its name and -n. `coracle recover --dry-run` lists the recent deletions of all namespaces",
-        .since.map(|time| format!(" (the oldest objects are of {time:.0})")).unwrap_or_default()
+        "no backup has {name} in the namespace {namespace}{}; check its name and -n{}. `coracle recover --dry-run` lists the recent deletions of all namespaces",
+        .since.map(|time| format!(" (the oldest objects are of {time:.0})")).unwrap_or_default(),
+        .similar.as_ref().map(|command| format!(", as in `{command}`")).unwrap_or_default()
     )]
-    UnknownApplication { namespace: String, name: String, since: Option<Timestamp> },
+    UnknownApplication { namespace: String, name: String, since: Option<Timestamp>, similar: Option<String> },
     #[error("{name} has no backup or change with the ID {id:?}; `{command} --dry-run` lists them")]
     UnknownVersion { name: String, id: String, command: String },
     #[error(

@@ -29,6 +29,9 @@ use crate::snapshot::source::{SnapshotSource, open_bucket, read_and_warn};
 use crate::{admin, set_aside};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+/// A word that is no file is more often a mistake than the name of a snapshot.
+const OTHER_WORDS: &str =
+    "give an application as `-n NAMESPACE release/NAME`, the recovery file by its path, and no name for a lost node";
 
 pub struct RecoveryRequest {
     pub options: RecoverOptions,
@@ -193,7 +196,7 @@ impl RecoveryRequest {
                 "cannot read that snapshot (an application has the form release/NAME, deployment/NAME or pvc/NAME)",
             ),
             (Some(file), None) if self.context.lacks_key() && !file.exists() && !directory.join(file).exists() => {
-                found.with_context(|| format!("this machine has no snapshot {}", file.display()))
+                found.with_context(|| format!("this machine has no snapshot {} ({OTHER_WORDS})", file.display()))
             }
             _ => found,
         }

@@ -69,16 +69,20 @@ async fn explain_no_work(
     let application = &undo.goal.application;
     let name = listed(application.names());
     report::print_notes(undo);
+    let other_goals = match undo.rows.is_empty() {
+        true => "--to TIME goes back to a point in time.",
+        false => "To go back, choose a row above with --version, or a point in time with --to.",
+    };
     match undo.origin {
         _ if application.is_only_data() => println!("{name} keeps its data."),
         UndoOrigin::Recovered => {
-            println!("{name} has not changed since its recovery. --to TIME goes back to a point in time.");
+            println!("{name} has not changed since its recovery. {other_goals}");
             return Ok(());
         }
         UndoOrigin::Present if request.context.lacks_key() => {
             bail!("this machine's snapshots and the backups show no recent change of {name}. {}", key_advice(command));
         }
-        UndoOrigin::Present => println!("{name} has no recent change to undo. --to TIME goes back to a point in time."),
+        UndoOrigin::Present => println!("{name} has no recent change to undo. {other_goals}"),
         UndoOrigin::State(_) | UndoOrigin::Change(_) | UndoOrigin::Backup(..) => {
             println!("{name} is as it was in that state.")
         }

@@ -9,9 +9,11 @@ use backup::Archive;
 use client::{Api, Cached as _, Client, ObjectKey, raw};
 use export::SavedObject;
 use futures::future::LocalBoxFuture;
+use jiff::Timestamp;
 use join::protocol::ClusterInfoResponse;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
+use volume_api::backup_objects::BackupOccasion;
 use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::files::{FileError, RepositoryName};
 use volume_api::keys;
@@ -64,6 +66,19 @@ pub(super) async fn list_for_state(
         return Ok(BackupListing::default());
     }
     BackupReader::of_state(context, archive).await?.list_and_warn(claims).await
+}
+
+/// The ID of the last backup that a restore has taken of these PVCs since its `start`.
+pub(crate) async fn before_restore(
+    context: &RecoveryContext,
+    running: &RunningCluster,
+    claims: &[ObjectKey],
+    start: Timestamp,
+) -> Result<Option<String>, RecoveryError> {
+    let mut entries = BackupReader::of_cluster(context, running).await?.list(claims).await?.entries;
+    entries.retain(|entry| entry.description.occasion == Some(BackupOccasion::BeforeRestore));
+    entries.retain(|entry| entry.time.as_second() >= start.as_second());
+    Ok(entries.into_iter().max_by_key(|entry| entry.counter()).map(|entry| entry.id))
 }
 
 /// Which objects to read of a PVC's backups.

@@ -45,6 +45,13 @@ fn names_in(objects: &ObjectSet, namespace: &str) -> BTreeSet<ObjectName> {
     names
 }
 
+/// An application that the user may have meant: it has this name, but another kind or namespace.
+pub fn find_namesake(objects: &ObjectSet, name: &ObjectName) -> Option<ObjectName> {
+    let namespaces = objects.within("").filter(|(other, _)| other.kind == NAMESPACE).map(|(other, _)| &other.name);
+    let mut all = [&name.namespace].into_iter().chain(namespaces).flat_map(|namespace| names_in(objects, namespace));
+    all.find(|other| other.name == name.name && other != name)
+}
+
 /// The objects that the name means literally.
 fn roots(objects: &ObjectSet, name: &ObjectName) -> Vec<ObjectName> {
     let is_root = |other: &ObjectName, object: &Value| match name.kind.as_str() {

@@ -141,7 +141,13 @@ impl<'a> ApplicationPast<'a> {
 
         match self.last_backup_before(upgrade) {
             Some(backup) if backup.precedes(change) => self.restore(backup, Some(change)),
-            Some(backup) => before(change, DataTarget::Before(backup.last.time)),
+            Some(backup) => {
+                let note = format!(
+                    "the data goes back too, to the last backup before a later change ({}), which may have migrated it",
+                    upgrade.summary()
+                );
+                ChosenGoal { notes: vec![note], ..before(change, DataTarget::Before(backup.last.time)) }
+            }
             None => {
                 let whole = self.changes[..=index].iter().rfind(|earlier| self.can_run(&earlier.before));
                 let whole = whole.unwrap_or(&change);

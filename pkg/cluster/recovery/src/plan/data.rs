@@ -24,6 +24,11 @@ pub fn id_at(now: Timestamp) -> String {
     now.as_millisecond().to_string()
 }
 
+/// The start of the recovery with this ID.
+pub fn time_of_id(id: &str) -> Timestamp {
+    id.parse().ok().and_then(|milliseconds| Timestamp::from_millisecond(milliseconds).ok()).unwrap_or(Timestamp::MAX)
+}
+
 /// The data that a PVC should get.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataTarget {
@@ -113,6 +118,8 @@ pub struct DataPlan {
     pub refusals: Vec<Refusal>,
     /// Claims that keep their data, although another claim of their pod goes back.
     pub left_out: Vec<ObjectKey>,
+    /// An earlier run of this recovery has replaced some data already.
+    pub has_begun: bool,
 }
 
 impl DataPlan {
@@ -122,6 +129,7 @@ impl DataPlan {
         // have written since.
         let is_done = |it: &&VolumeOperation| it.spec.replace && recovery_of(it) == Some(&request.id);
         let mut plan = Self { promised: earlier.iter().filter(is_done).flat_map(results).collect(), ..Self::default() };
+        plan.has_begun = !plan.promised.is_empty();
 
         let mut specs = BTreeMap::<&str, OperationSpec>::new();
         for claim in &request.claims {

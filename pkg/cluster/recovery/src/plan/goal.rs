@@ -85,7 +85,8 @@ impl UndoGoal {
     }
 
     /// Names the applications with PVCs in the same namespace that do not go back. One of them may be the database.
-    pub fn note_on_neighbours(&self, live: &ObjectSet) -> Option<String> {
+    /// `flags` are those with which the user has chosen this goal.
+    pub fn note_on_neighbours(&self, live: &ObjectSet, flags: &str) -> Option<String> {
         let application = &self.application;
         let mut neighbours = Application::all_in(live, &application.name.namespace);
         neighbours
@@ -99,7 +100,7 @@ impl UndoGoal {
         let offered = if used.is_empty() { neighbours.iter().collect() } else { used };
         let offered = Vec::from_iter(offered.into_iter().map(|other| &other.name));
         Some(format!(
-            "these workloads beside it keep their later data: {}. To take {} back too, run `{}`",
+            "these workloads beside it keep their later data: {}. To take {} back too, run `{}{flags}`",
             listed(neighbours.iter().map(|other| &other.name)),
             listed(offered.iter().copied()),
             command_for(application.names().chain(offered.iter().copied()))

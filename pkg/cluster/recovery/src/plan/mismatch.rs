@@ -8,6 +8,7 @@ use std::fmt;
 use apimachinery::meta::ObjectExt as _;
 use export::controller_of;
 use jiff::Timestamp;
+use volume_api::backup_objects::BackupOccasion;
 use volume_api::catalogue::BackupEntry;
 use volume_api::volume_operation::DataSource;
 
@@ -38,10 +39,22 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// The backup that a PVC gets.
+/// The backup that a PVC gets. A directory that a restore has set aside has the data of the backup before that restore.
 pub fn backup_of<'a>(data: &PromisedData, entries: &'a [BackupEntry]) -> Option<&'a BackupEntry> {
-    let DataSource::Backup { repository, time } = &data.source else { return None };
-    entries.iter().find(|entry| entry.time == *time && entry.repository.to_string() == *repository)
+    match &data.source {
+        DataSource::Backup { repository, time } => {
+            entries.iter().find(|entry| entry.time == *time && entry.repository.to_string() == *repository)
+        }
+        DataSource::SetAside { .. } => last_backup_before(data, entries)
+            .filter(|it| it.description.occasion == Some(BackupOccasion::BeforeRestore)),
+        _ => None,
+    }
+}
+
+fn last_backup_before<'a>(data: &PromisedData, entries: &'a [BackupEntry]) -> Option<&'a BackupEntry> {
+    let (claim, time) = (data.key()?, data.source.time()?);
+    let earlier = entries.iter().filter(|it| it.repository.claim == claim && it.time.as_second() <= time.as_second());
+    earlier.max_by_key(|entry| entry.counter())
 }
 
 /// `objects` are those that the cluster has after the recovery.
@@ -88,8 +101,8 @@ fn of_claim(objects: &ObjectSet, data: &PromisedData, backups: &ClaimBackups) ->
         }
     }
 
-    let newest = backups.entries.iter().filter(|it| it.repository.claim == key).max_by_key(|it| it.counter());
-    let version = backup.or(newest).map(|entry| format!(" --version {}", entry.id)).unwrap_or_default();
+    let fitting = backup.or_else(|| last_backup_before(data, &backups.entries));
+    let version = fitting.map(|entry| format!(" --version {}", entry.id)).unwrap_or_default();
     let command = command_for(&names) + &version;
     (!applications.is_empty()).then(|| Mismatch { applications, data: data.clone(), command })
 }

@@ -13,7 +13,7 @@ use crate::facts::history;
 use crate::facts::objects::StateReader;
 use crate::facts::states::{self, SavedState};
 use crate::mark::ApplicationMark;
-use crate::plan::application::Application;
+use crate::plan::application::{Application, find_namesake};
 use crate::plan::backups::ClaimBackups;
 use crate::plan::choice::{ApplicationPast, ChosenGoal, UndoOrigin, VersionRow};
 use crate::plan::data::{DataTarget, id_at};
@@ -52,13 +52,17 @@ impl UndoRequest {
 
     /// The same text for all runs that ask for the same thing.
     pub fn command(&self) -> String {
-        let parts = [
-            Some(command_for(&self.names())),
-            self.moment.map(|time| format!("--to {time}")),
-            self.version.as_ref().map(|id| format!("--version {}", shell_word(id))),
-            self.into.as_ref().map(|namespace| format!("--into {namespace}")),
+        command_for(&self.names()) + &self.flags()
+    }
+
+    /// Each flag has a space before it.
+    fn flags(&self) -> String {
+        let flags = [
+            self.moment.map(|time| format!(" --to {time}")),
+            self.version.as_ref().map(|id| format!(" --version {}", shell_word(id))),
+            self.into.as_ref().map(|namespace| format!(" --into {namespace}")),
         ];
-        Vec::from_iter(parts.into_iter().flatten()).join(" ")
+        flags.into_iter().flatten().collect()
     }
 
     fn data_target(&self) -> DataTarget {
@@ -71,7 +75,9 @@ impl UndoRequest {
     fn unknown(&self, live: &ObjectSet, since: Option<Timestamp>) -> RecoveryError {
         let mut missing = self.names();
         missing.retain(|name| Application::find(live, name).is_none());
-        RecoveryError::UnknownApplication { namespace: self.name.namespace.clone(), name: listed(&missing), since }
+        let similar = missing.first().and_then(|name| find_namesake(live, name)).map(|name| name.command());
+        let namespace = self.name.namespace.clone();
+        RecoveryError::UnknownApplication { namespace, name: listed(&missing), since, similar }
     }
 
     /// Refuses a workload that an operator makes, because the operator would set it forward again.
@@ -119,6 +125,7 @@ impl Undo {
             if let Some(namespace) = &request.into {
                 chosen.notes.extend(chosen.goal.copy_into(namespace, &planner.live, is_resumed)?);
             }
+            chosen.notes.extend(chosen.goal.note_on_neighbours(&planner.live, &request.flags()));
 
             let id = earlier.map_or_else(|| id_at(Timestamp::now()), |mark| mark.id);
             let state = chosen.state.map(|point| (point.revision, point.time));

@@ -24,7 +24,7 @@ use crate::facts::{backups, hand_written, objects, volumes};
 use crate::mark;
 use crate::plan::application::{Application, anchor};
 use crate::plan::choice::{ChosenGoal, UndoOrigin, VersionRow};
-use crate::plan::data::DataPlan;
+use crate::plan::data::{DataPlan, time_of_id};
 use crate::plan::goal::{UndoGoal, running_with};
 use crate::plan::hold::volumes_in;
 use crate::plan::mismatch::Mismatch;
@@ -110,25 +110,26 @@ impl Undo {
         })
     }
 
-    /// Saves the objects and the data that the recovery replaces. An interrupted run may have replaced some already, so a
-    /// second run takes no backup: the list has that of the first.
+    /// Saves the objects and the data that the recovery replaces. All runs of a recovery share that backup.
     async fn back_up_first(
         &self,
         context: &RecoveryContext,
         running: &RunningCluster,
     ) -> Result<Option<String>, RecoveryError> {
-        if !self.data.replaces_data() || self.run.is_resumed {
-            return Ok(None);
-        }
-
         let claims = Vec::from_iter(self.objects.claims.iter().map(|claim| claim.key.clone()));
-        let backup = effects::data::back_up_first(&running.client, &claims, &self.run.id).await?;
-        for warning in &backup.warnings {
-            context.observer.warn(warning);
-        }
-        let application = &self.goal.application;
+        let backup = if self.data.has_begun {
+            backups::before_restore(context, running, &claims, time_of_id(&self.run.id)).await?
+        } else if self.data.replaces_data() {
+            let backup = effects::data::back_up_first(&running.client, &claims, &self.run.id).await?;
+            backup.warnings.iter().for_each(|warning| context.observer.warn(warning));
+            backup.id
+        } else {
+            None
+        };
+
         // The restore of a PVC alone prints its own way back.
-        let backup = backup.id.filter(|_| !application.is_only_data());
+        let application = &self.goal.application;
+        let backup = backup.filter(|_| !application.is_only_data());
         Ok(backup.map(|id| format!("{} --version {id}", command_for(application.names()))))
     }
 }
@@ -166,7 +167,7 @@ impl<'a> UndoPlanner<'a> {
         let Self { context, running, .. } = *self;
         let ChosenGoal { goal, origin, notes, .. } = chosen;
         let mut objects = self.plan_objects(&goal).await?;
-        objects.notes.extend(notes.into_iter().chain(goal.note_on_neighbours(&self.live)));
+        objects.notes.extend(notes);
         hand_written::note_in_plan(context, running, &mut objects).await?;
         let request = objects.data_request(&run.id, context.machine_is_off);
         let data = volumes::plan_claims(context, running, &request, &objects.new_volumes()).await?;

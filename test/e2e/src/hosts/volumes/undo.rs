@@ -253,7 +253,8 @@ fn interrupted(shop: &Shop<'_>) -> anyhow::Result<()> {
     refused(shop.server, "recover -n moment --yes", &[&goal, "has not finished"])?;
     ensure!(shop.server.coracle("status").is_err(), "the status is green");
 
-    shop.recover(&goal)?;
+    let output = shop.recover(&goal)?;
+    ensure!(output.contains("To take this back:"), "the second run does not name the backup of the first: {output}");
     shop.expect("wiki", "precious")
 }
 

@@ -7,6 +7,7 @@ use volume_api::location::VolumeLocation;
 use volume_api::volume_operation::DataSource;
 
 use super::*;
+use crate::plan::application::find_namesake;
 use crate::plan::backups::SavedObjects;
 use crate::plan::choice::UndoOrigin;
 use crate::plan::mismatch;
@@ -234,9 +235,9 @@ fn the_plan_names_the_neighbours_with_data_and_offers_the_one_in_use() {
     let mut shop = Shop::new();
     shop.create_client_of_orders();
     shop.upgrade("deployment/web");
-    let note = shop.goal("deployment/web").note_on_neighbours(&shop.live).unwrap();
+    let note = shop.goal("deployment/web").note_on_neighbours(&shop.live, " --version 7").unwrap();
     assert!(note.contains("later data: release/wiki, statefulset/orders."), "{note}");
-    assert!(note.ends_with("`coracle recover -n shop deployment/web statefulset/orders`"), "{note}");
+    assert!(note.ends_with("`coracle recover -n shop deployment/web statefulset/orders --version 7`"), "{note}");
 }
 
 #[test]
@@ -290,4 +291,26 @@ fn a_recovery_is_complete_only_if_its_workloads_exist_as_planned() {
     assert!(plan.check_outcome(&goal, &shop.live).unwrap_err().to_string().contains("other images"));
     shop.delete("deployment/wiki");
     assert!(plan.check_outcome(&goal, &shop.live).unwrap_err().to_string().contains("does not exist"));
+}
+
+#[test]
+fn data_that_was_set_aside_fits_the_objects_of_the_backup_before_that_restore() {
+    let mut shop = Shop::new();
+    shop.helm_upgrade(2, 2);
+    let rejected = shop.back_up("wiki", Some(BeforeRestore));
+    let source = DataSource::SetAside { id: "old".to_owned(), time: at(shop.now) };
+    shop.helm_upgrade(3, 1);
+    shop.back_up("wiki", None);
+
+    let promised = PromisedData::without_node(&ObjectKey::new("shop", "wiki"), source);
+    let found = mismatch::find(&shop.live, &[promised], &shop.backups);
+    assert_eq!(found[0].command, format!("coracle recover -n shop {WIKI} --version {rejected}"));
+}
+
+#[test]
+fn a_wrong_kind_or_namespace_leads_to_the_application() {
+    let shop = Shop::new();
+    for (wrong, meant) in [(("default", "release", "wiki"), Some(name(WIKI))), (("shop", "release", "blog"), None)] {
+        assert_eq!(find_namesake(&shop.live, &ObjectName::new(wrong.0, wrong.1, wrong.2)), meant);
+    }
 }
