@@ -6,6 +6,7 @@ use apimachinery::time::format;
 use backup::directory::ListedSnapshot;
 use config::backups::BackupDeleteOptions;
 use config::volumes::BackupPlaceOptions;
+use volume_api::inventory::DataRole;
 use volume_plan::{ClusterFacts, survey, versions};
 use volume_relay::ShelvedBackup;
 
@@ -32,7 +33,8 @@ pub async fn run(server: &ServerSnapshots, options: BackupDeleteOptions) -> anyh
     let bucket = open_bucket(&options.bucket.for_data_dir(&server.0.data_dir))?;
     let (mut snapshots, of_bucket) = server.all(bucket.as_ref()).await?;
     of_bucket?;
-    snapshots.retain(|listed| options.names.iter().any(|name| name == place_and_name(&listed.name).1));
+    let kept = Vec::from_iter(snapshots.extract_if(.., |listed| !is_named(&options, listed)));
+    check_one_stays(&snapshots, &kept)?;
 
     let mut ids = options.names.clone();
     ids.retain(|id| snapshots.iter().all(|listed| place_and_name(&listed.name).1 != id));
@@ -40,6 +42,9 @@ pub async fn run(server: &ServerSnapshots, options: BackupDeleteOptions) -> anyh
 
     let rows = snapshots.iter().map(snapshot_row).chain(versions.iter().flat_map(NamedVersions::rows));
     print_table(["NAME", "DATA", "TIME", "PLACE"], rows);
+    if let Some(next) = next_oldest_in_bucket(&snapshots, &kept) {
+        eprintln!("note: `coracle recover --to` will then reach back only to {}", format_time(next));
+    }
     ensure!(
         options.yes || crate::ask("Delete these for good?"),
         "nothing was deleted; --yes confirms without a question"
@@ -51,6 +56,31 @@ pub async fn run(server: &ServerSnapshots, options: BackupDeleteOptions) -> anyh
         Some(versions) => versions.delete().await,
         None => Ok(()),
     }
+}
+
+fn is_named(options: &BackupDeleteOptions, listed: &ListedSnapshot) -> bool {
+    options.names.iter().any(|name| name == place_and_name(&listed.name).1)
+}
+
+/// Without a snapshot, neither the log nor the backups of PVCs recover the cluster.
+fn check_one_stays(deleted: &[ListedSnapshot], kept: &[ListedSnapshot]) -> anyhow::Result<()> {
+    for (place, name) in deleted.iter().map(|listed| place_and_name(&listed.name)) {
+        ensure!(
+            kept.iter().any(|other| other.problem.is_none() && place_and_name(&other.name).0 == place),
+            "that would leave the {place} without a backup of all objects; keep {name}, or run `coracle backup now` first"
+        );
+    }
+    Ok(())
+}
+
+/// The time of the oldest snapshot that stays in the bucket, if an older one goes.
+fn next_oldest_in_bucket(deleted: &[ListedSnapshot], kept: &[ListedSnapshot]) -> Option<u64> {
+    let next = oldest_in_bucket(kept)?;
+    (oldest_in_bucket(deleted)? < next).then_some(next)
+}
+
+fn oldest_in_bucket(all: &[ListedSnapshot]) -> Option<u64> {
+    all.iter().filter(|it| place_and_name(&it.name).0 == "bucket").map(|it| it.header.created).min()
 }
 
 fn snapshot_row(listed: &ListedSnapshot) -> [String; 4] {
@@ -77,7 +107,10 @@ impl NamedVersions {
         let rows = found.rows();
         for id in ids {
             match rows.iter().filter(|[name, ..]| name == id).count() {
-                0 => bail!("{id:?} is neither a backup nor data that was set aside; see `coracle backup ls`"),
+                0 => bail!(
+                    "{id:?} is neither a backup nor data that was set aside; check it and -n in `coracle backup ls`. \
+                     The present data of a PVC goes with the PVC, after its last backup"
+                ),
                 1 => {}
                 _ => bail!("{id} is a version of several PVCs; name the namespace with -n"),
             }
@@ -100,7 +133,8 @@ impl NamedVersions {
         });
         let directories = self.directories.iter().map(|it| {
             let data = format!("a directory of {}", survey::claim_of(&self.facts, &it.held));
-            [versions::id_of(&self.facts, &it.node, &it.held), data, "-".to_owned(), it.place()]
+            let time = if let DataRole::SetAside { time, .. } = it.held.role { format(time) } else { "-".to_owned() };
+            [versions::id_of(&self.facts, &it.node, &it.held), data, time, it.place()]
         });
         backups.chain(directories).collect()
     }

@@ -244,6 +244,8 @@ fn clean_up(server: &Host) -> anyhow::Result<()> {
     let snapshots = listed(server, "vault", "snapshots")?;
     let names = [text(&snapshots.last().context("there is no snapshot")?["name"]), requested, id_of("set-aside")];
     refused(server, &format!("backup delete {} {} --yes", names[0], id_of("current")), &["neither a backup"])?;
+    let all = Vec::from_iter(snapshots.iter().map(|row| text(&row["name"]))).join(" ");
+    refused(server, &format!("backup delete {all} --yes"), &["without a backup of all objects"])?;
     println!("{}", server.coracle(&format!("backup delete {} --yes", names.join(" ")))?);
 
     let left = server.coracle("backup ls -n vault")?;
