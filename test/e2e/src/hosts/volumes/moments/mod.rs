@@ -35,6 +35,8 @@ const CASES: &[(&str, &str, Case)] = &[
     ("an undo names an application that crashes before and after it", "crash", releases::crashing_revisions),
     ("a backup during an upgrade is no goal", "during", releases::backup_during_upgrade),
     ("a failed revision is no goal", "hook", releases::failed_hook),
+    ("a rollback is known without the key", "keyless", releases::rollback_without_key),
+    ("a rollback over two upgrades is a part of the first", "far-back", releases::rollback_over_two_upgrades),
     ("a loss soon after an upgrade offers the objects that fit", "early-loss", releases::early_loss),
     ("a later loss finds a backup of the upgrade", "late-loss", releases::late_loss),
     ("a loss after an undo does not bring the ruined data back", "undo-loss", releases::loss_after_undo),

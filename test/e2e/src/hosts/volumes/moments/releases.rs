@@ -191,6 +191,36 @@ pub fn failed_hook(namespace: &Namespace<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Ruins the data with an upgrade, and lets a scheduled backup follow.
+fn ruin_with_backup(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    upgrade(namespace, "version=2")?;
+    namespace.expect(POD, "2 ruined")?;
+    namespace.server.coracle(&format!("backup now -n {} --expire", namespace.name)).map(drop)
+}
+
+/// No backup has the revision to which Helm returns, and without the key the log is closed.
+pub fn rollback_without_key(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    upgrade(namespace, "version=3")?;
+    namespace.expect(POD, "3 precious")?;
+    ruin_with_backup(namespace)?;
+    namespace.helm.run("rollback wiki")?;
+    namespace.expect(POD, "3 ruined")?;
+
+    namespace.follow(&format!("coracle recover -n {} {UNDO}", namespace.name))?;
+    namespace.expect_output(POD, "cat /data/db", "precious")
+}
+
+pub fn rollback_over_two_upgrades(namespace: &Namespace<'_>) -> anyhow::Result<()> {
+    install(namespace, "version=1")?;
+    ruin_with_backup(namespace)?;
+    upgrade(namespace, "version=2,log=debug")?;
+    namespace.expect_output(POD, "echo $LOG", "debug")?;
+    namespace.helm.run("rollback wiki 1")?;
+    namespace.expect(POD, "1 ruined")?;
+    check_first_revision(namespace, &namespace.recover(UNDO)?)
+}
+
 /// Upgrades with a good migration, and returns a time before that.
 fn migrate(namespace: &Namespace<'_>) -> anyhow::Result<Timestamp> {
     install(namespace, "version=1")?;
