@@ -202,8 +202,8 @@ impl Issuer {
 
 fn reference(namespace: &str, ingress: &AskingIngress) -> ObjectReference {
     ObjectReference {
-        api_version: Some("networking.k8s.io/v1".to_owned()),
-        kind: Some("Ingress".to_owned()),
+        api_version: Some(ingress.kind.api_version().to_owned()),
+        kind: Some(ingress.kind.name().to_owned()),
         namespace: Some(namespace.to_owned()),
         name: Some(ingress.name.clone()),
         uid: Some(ingress.uid.clone()),

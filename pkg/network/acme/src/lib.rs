@@ -25,7 +25,8 @@ use tokio::sync::watch;
 pub use crate::issuer::IssuerConfig;
 pub use crate::record::RecordError;
 pub use crate::requests::{
-    AskingIngress, CertificateRequest, CertificateRequests, MissingCertificate, NAMES_MAX, StoredCertificate,
+    AskerKind, AskingIngress, CertificateRequest, CertificateRequests, MissingCertificate, NAMES_MAX,
+    StoredCertificate, time_text,
 };
 
 /// The name of the Lease in `kube-system`.

@@ -136,6 +136,7 @@ impl HostDelay<'_> {
         ingresses
             .map(|ingress| MissingCertificate {
                 namespace: self.request.namespace.clone(),
+                kind: ingress.kind,
                 ingress: ingress.name.clone(),
                 message: self.message(),
                 remedy: self.remedy(),

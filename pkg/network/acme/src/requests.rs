@@ -1,4 +1,4 @@
-//! The certificates that Ingresses want. Times are in Unix seconds.
+//! The certificates that Ingresses and Gateways want. Times are in Unix seconds.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The hosts of one certificate. Let's Encrypt takes no more.
 pub const NAMES_MAX: usize = 100;
 
-/// What a gateway has found in the Ingresses. Servers exchange it for `coracle status`.
+/// What a gateway has found in the Ingresses and Gateways. Servers exchange it for `coracle status`.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct CertificateRequests {
@@ -35,14 +35,40 @@ pub struct CertificateRequest {
 
 impl CertificateRequest {
     /// The stored certificate, if it has this host.
-    pub(crate) fn certificate_of(&self, host: &str) -> Option<&StoredCertificate> {
+    pub fn certificate_of(&self, host: &str) -> Option<&StoredCertificate> {
         self.stored.as_ref().filter(|stored| stored.hosts.iter().any(|name| name == host))
     }
 }
 
+/// The kinds of objects that can ask for a certificate. Servers of 0.5.0 send no kind, and mean an Ingress.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub enum AskerKind {
+    #[default]
+    Ingress,
+    Gateway,
+}
+
+impl AskerKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ingress => "Ingress",
+            Self::Gateway => "Gateway",
+        }
+    }
+
+    pub fn api_version(self) -> &'static str {
+        match self {
+            Self::Ingress => "networking.k8s.io/v1",
+            Self::Gateway => "gateway.networking.k8s.io/v1",
+        }
+    }
+}
+
+/// The Ingress or Gateway that asks for a host's certificate, and gets the Events about it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(default)]
 pub struct AskingIngress {
+    pub kind: AskerKind,
     pub name: String,
     pub uid: String,
 }
@@ -76,11 +102,13 @@ impl StoredCertificate {
     }
 }
 
-/// A host of an Ingress that lacks its certificate or its renewal.
+/// A host of an Ingress or a Gateway that lacks its certificate or its renewal.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct MissingCertificate {
     pub namespace: String,
+    pub kind: AskerKind,
+    /// The name of the Ingress or the Gateway.
     pub ingress: String,
     /// Names the host and the cause.
     pub message: String,
@@ -88,6 +116,6 @@ pub struct MissingCertificate {
 }
 
 /// A time for people.
-pub(crate) fn time_text(time: i64) -> String {
+pub fn time_text(time: i64) -> String {
     jiff::Timestamp::from_second(time).unwrap_or_default().strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use acme::secrets::TlsContents;
-use acme::{AskingIngress, CertificateRequest, CertificateRequests, MissingCertificate, NAMES_MAX};
+use acme::{AskerKind, AskingIngress, CertificateRequest, CertificateRequests, MissingCertificate, NAMES_MAX};
 use client::ObjectKey;
 use gateway_proxy::annotation_reader::flag;
 use gateway_proxy::hosts::covers;
@@ -211,6 +211,7 @@ impl<'a> CertificateWishes<'a> {
                     (wish.ingress.metadata.namespace.clone(), wish.ingress.metadata.name.clone());
                 judged.requests.refused.push(MissingCertificate {
                     namespace,
+                    kind: AskerKind::Ingress,
                     ingress,
                     message,
                     remedy: remedy.to_owned(),
@@ -249,7 +250,8 @@ impl<'a> CertificateWishes<'a> {
             return Err(WishRefusal::TooManyHosts);
         }
 
-        let asker = AskingIngress { name: wish.ingress.metadata.name.clone(), uid: wish.ingress.metadata.uid.clone() };
+        let metadata = &wish.ingress.metadata;
+        let asker = AskingIngress { kind: AskerKind::Ingress, name: metadata.name.clone(), uid: metadata.uid.clone() };
         let askers = request.hosts.entry(wish.host.clone()).or_default();
         if !askers.contains(&asker) {
             askers.push(asker);

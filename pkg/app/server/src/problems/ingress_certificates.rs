@@ -19,8 +19,8 @@ pub async fn missing(admin: &Client, directory: &str, requests: &CertificateRequ
     }
 }
 
-fn problem(MissingCertificate { namespace, ingress, message, remedy }: MissingCertificate) -> Problem {
+fn problem(MissingCertificate { namespace, kind, ingress, message, remedy }: MissingCertificate) -> Problem {
     let subject = format!("{namespace}/{ingress}");
-    let message = format!("Ingress {subject}: {message}");
+    let message = format!("{} {subject}: {message}", kind.name());
     Problem::new(area::CERTIFICATES, "IngressCertificateMissing", &subject, message, &remedy)
 }
