@@ -13,6 +13,7 @@ use super::data::DataTarget;
 use super::goal::UndoGoal;
 use super::history::{ApplicationChange, ChangeHistory, ChangeKind};
 use super::objects::{CLAIM, NAMESPACE, ObjectName, RECOVERED, RELEASE, StatePoint, annotation, created};
+use super::version::HelmRollback;
 
 // These three limit what a command does that names no version, because each costs the user writes or revives a workload.
 
@@ -101,13 +102,20 @@ impl<'a> ApplicationPast<'a> {
     /// the data is still there. The work of a recovery does not count: undoing it would bring the mistake back.
     fn last_change(&self) -> Option<usize> {
         let mut last = None;
-        let mut open_upgrade = None;
-        for index in (0..self.changes.len()).filter(|index| self.changes[*index].recovery.is_none()) {
+        let mut open_upgrades = Vec::new();
+        for (index, change) in self.changes.iter().enumerate() {
+            if change.recovery.is_some() || change.before.is_as_recovered() {
+                open_upgrades.clear();
+            }
+            if change.recovery.is_some() {
+                continue;
+            }
+
             last = Some(index);
             if self.is_upgrade(index) {
-                match open_upgrade.take().filter(|upgrade| self.is_rollback(index, *upgrade)) {
-                    Some(upgrade) => last = Some(upgrade),
-                    None => open_upgrade = Some(index),
+                match open_upgrades.iter().rposition(|upgrade| self.is_rollback(index, *upgrade)) {
+                    Some(first) => last = open_upgrades.drain(first..).next(),
+                    None => open_upgrades.push(index),
                 }
             }
         }
@@ -117,13 +125,23 @@ impl<'a> ApplicationPast<'a> {
         last.filter(|index| !self.is_upgrade(*index) || self.changes[*index].time >= reach)
     }
 
+    /// Whether the change at `index` returns to the version from before that at `upgrade`.
     fn is_rollback(&self, index: usize, upgrade: usize) -> bool {
-        let (change, upgrade) = (self.changes[index], self.changes[upgrade]);
-        let Some(after) = self.after(index) else { return false };
-        change.time.duration_since(upgrade.time) <= ROLLBACK_AGE_MAX
-            && !change.before.is_as_recovered()
-            && after.has_version_of(&upgrade.before)
-            && !after.has_version_of(&change.before)
+        let (change, earlier) = (self.changes[index], self.changes[upgrade]);
+        let Some(after) = self.after(index).filter(|after| !after.has_version_of(&change.before)) else { return false };
+        let is_recent = change.time.duration_since(earlier.time) <= ROLLBACK_AGE_MAX;
+        is_recent && after.has_version_of(&earlier.before)
+            || after.helm_rollback(self.history.objects()).is_some_and(|it| self.is_undone_by(upgrade, &it))
+    }
+
+    /// Between two backups, several revisions look like one change. Helm's records still say which of them went back.
+    fn is_undone_by(&self, upgrade: usize, rollback: &HelmRollback) -> bool {
+        let change = self.changes[upgrade];
+        let first = change.before.revision_of(&rollback.release);
+        let last = self.after(upgrade).and_then(|after| after.revision_of(&rollback.release));
+        change.kind == ChangeKind::Upgraded
+            && rollback.delay <= ROLLBACK_AGE_MAX
+            && first.zip(last).is_some_and(|(first, last)| (first..last).contains(&rollback.target))
     }
 
     /// The first upgrade from this change on. The data has to go back to before it.

@@ -105,6 +105,11 @@ fn contents(release: &Value) -> Vec<&Value> {
     hooks.chain([&release["manifest"], &release["config"]]).collect()
 }
 
+/// The revision to which `helm rollback` has returned, if that has written this record.
+pub fn rollback_target(record: &Value) -> Option<u32> {
+    decode(record)?.str_at("info/description").strip_prefix("Rollback to ")?.parse().ok()
+}
+
 /// The names of the objects that a revision installs. An object without a namespace counts as one of the release's namespace.
 pub fn installed_by(record: &Value) -> Vec<ObjectName> {
     let release = decode(record).unwrap_or_default();

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use apimachinery::meta::ObjectExt as _;
+use jiff::SignedDuration;
 use serde_json::Value;
 
 use super::application::Application;
 use super::helm;
-use super::objects::{ObjectName, RELEASE, has_same_pods};
+use super::objects::{ObjectName, ObjectSet, RELEASE, created, has_same_pods};
 
 pub fn images_of(workload: &Value) -> BTreeSet<&str> {
     workload_needs::pod_spec(workload)
@@ -15,6 +16,14 @@ pub fn images_of(workload: &Value) -> BTreeSet<&str> {
         .iter()
         .map(|container| container.str_at("image"))
         .collect()
+}
+
+pub(super) struct HelmRollback {
+    pub release: ObjectName,
+    /// The revision to which it has returned.
+    pub target: u32,
+    /// The time since the first upgrade that it takes back.
+    pub delay: SignedDuration,
 }
 
 impl Application {
@@ -55,6 +64,20 @@ impl Application {
     /// delete a StatefulSet just before a major upgrade.
     pub(super) fn lacks_workload_of(&self, present: &Self) -> bool {
         present.workloads().any(|(name, _)| !self.objects.has(name) && self.installs(name))
+    }
+
+    pub(super) fn revision_of(&self, release: &ObjectName) -> Option<u32> {
+        helm::last_record(&self.objects, release).map(helm::revision)
+    }
+
+    /// The `helm rollback` that has made this version. `live` has the earlier records.
+    pub(super) fn helm_rollback(&self, live: &ObjectSet) -> Option<HelmRollback> {
+        self.records().find_map(|(release, record)| {
+            let target = helm::rollback_target(record)?;
+            let undone = helm::records(live, release).into_iter().filter(|other| helm::revision(other) > target);
+            let upgraded = created(undone.min_by_key(|other| helm::revision(other))?)?;
+            Some(HelmRollback { release: release.clone(), target, delay: created(record)?.duration_since(upgraded) })
+        })
     }
 
     /// Helm's revisions, such as `3`. It is empty without a release.

@@ -191,7 +191,7 @@ fn uninstallation(server: &Host, helm: &Helm) -> anyhow::Result<()> {
     k.until("get pv -o name", |names| names.trim().is_empty())?;
     ensure!(after_upgrades(server)? == 0, "older backups are left: {:?}", listed(server, "vault", "versions")?);
     for snapshot in listed(server, "vault", "snapshots")? {
-        server.coracle(&format!("backup delete {} --yes", text(&snapshot["name"])))?;
+        server.coracle(&format!("snapshot delete {}", text(&snapshot["name"])))?;
     }
 
     server.coracle("recover -n vault release/vault --yes")?;
@@ -232,6 +232,7 @@ fn unwritable_objects(server: &Host) -> anyhow::Result<()> {
 }
 
 fn clean_up(server: &Host) -> anyhow::Result<()> {
+    server.coracle("snapshot save")?;
     server.coracle("backup now -n vault")?;
     let versions = listed(server, "vault", "versions")?;
     let requested = text(&versions.iter().rfind(|row| row["kind"] == "backup").context("there is no backup")?["id"]);

@@ -123,6 +123,21 @@ fn a_rollback_is_a_part_of_its_upgrade_for_a_day() {
 }
 
 #[test]
+fn a_rollback_past_two_upgrades_leads_to_before_the_first() {
+    let mut shop = Shop::new();
+    let good = shop.back_up("wiki", None);
+    shop.helm_upgrade(2, 2);
+    shop.back_up("wiki", Some(AfterUpgrade));
+    shop.helm_upgrade(3, 3);
+    shop.helm_upgrade(4, 1);
+    assert_eq!(shop.default_backup(WIKI), good);
+
+    let later = shop.back_up("wiki", None);
+    shop.helm_upgrade(5, 2);
+    assert_eq!(shop.default_backup(WIKI), later);
+}
+
+#[test]
 fn a_workload_that_was_deleted_for_an_upgrade_goes_back_with_its_data() {
     let mut shop = Shop::new();
     let good = shop.back_up("wiki", None);
