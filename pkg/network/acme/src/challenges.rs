@@ -18,6 +18,8 @@ const NAME: &str = "coracle-acme-challenges";
 const ANSWERS: &str = "answers";
 /// Longer than the node of a dead server stays Ready. One broken gateway must not stop all certificates.
 const CONFIRMATION_LIMIT: Duration = Duration::from_secs(60);
+/// A probe that comes too early only fails.
+const PROBE_CONFIRMATION_LIMIT: Duration = Duration::from_secs(5);
 
 /// The key authorization, `TOKEN.THUMBPRINT`, by host.
 pub type ChallengeAnswers = BTreeMap<String, String>;
@@ -61,7 +63,14 @@ async fn patch(client: &Client, data: Value) -> Result<(), kube::Error> {
 pub(crate) struct ChallengeBoard {
     informers: Informers,
     gateway_nodes: WatchScope,
-    answers: Mutex<ChallengeAnswers>,
+    answers: Mutex<PublishedAnswers>,
+}
+
+#[derive(Default)]
+struct PublishedAnswers {
+    of_orders: ChallengeAnswers,
+    /// A host has one answer, and that of an order goes first.
+    of_probes: ChallengeAnswers,
 }
 
 impl ChallengeBoard {
@@ -72,8 +81,8 @@ impl ChallengeBoard {
     /// Returns when the gateways of all Ready servers have these answers.
     pub async fn publish(&self, answers: &ChallengeAnswers) -> Result<(), kube::Error> {
         let mut all = self.answers.lock().await;
-        all.extend(answers.clone());
-        self.write(&all).await?;
+        all.of_orders.extend(answers.clone());
+        self.write(&all.of_orders, &all.of_probes).await?;
         drop(all);
 
         let mut awaited = Vec::new();
@@ -83,14 +92,31 @@ impl ChallengeBoard {
         Ok(())
     }
 
-    pub async fn withdraw(&self, hosts: &[String]) -> Result<(), kube::Error> {
+    /// Replaces the answers to all probes, and waits a little for the gateways.
+    pub async fn publish_probes(&self, answers: &ChallengeAnswers) -> Result<(), kube::Error> {
         let mut all = self.answers.lock().await;
-        let before = all.len();
-        all.retain(|host, _| !hosts.contains(host));
-        if all.len() == before { Ok(()) } else { self.write(&all).await }
+        if all.of_probes != *answers {
+            self.write(&all.of_orders, answers).await?;
+            all.of_probes.clone_from(answers);
+        }
+        drop(all);
+
+        if !answers.is_empty() {
+            let _ = tokio::time::timeout(PROBE_CONFIRMATION_LIMIT, self.confirmation(answers, &mut Vec::new())).await;
+        }
+        Ok(())
     }
 
-    async fn write(&self, all: &ChallengeAnswers) -> Result<(), kube::Error> {
+    pub async fn withdraw(&self, hosts: &[String]) -> Result<(), kube::Error> {
+        let mut all = self.answers.lock().await;
+        let before = all.of_orders.len();
+        all.of_orders.retain(|host, _| !hosts.contains(host));
+        if all.of_orders.len() == before { Ok(()) } else { self.write(&all.of_orders, &all.of_probes).await }
+    }
+
+    async fn write(&self, of_orders: &ChallengeAnswers, of_probes: &ChallengeAnswers) -> Result<(), kube::Error> {
+        let mut all = of_probes.clone();
+        all.extend(of_orders.clone());
         let client = self.informers.client();
         let text = json!(all).to_string();
         // The notes of the gateways go with the last answer.

@@ -1,30 +1,32 @@
-//! The leader's loop: records orders, runs them, and tells the Ingresses about the results.
+//! The leader's loop: reads the records, plans, stores the history, and only then starts the work.
 
-use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use client::election::Election;
-use client::{Client, EventType, Informers, ObjectReference, Recorder, WatchScope};
+use client::{Client, Informers, Recorder, WatchScope};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::clock::{jumps, sleep_until};
-use futures::StreamExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
+use crate::account::{self, RecordError};
 use crate::challenges::ChallengeBoard;
-use crate::history::{OrderFailure, OrderHistory, PlannedOrder};
+use crate::chores::{self, ChoreAttempts, ChoreOutcome};
+use crate::delays::find_delays;
+use crate::events::CertificateEvents;
+use crate::history::{OrderFailure, PlannedOrder, Probe};
 use crate::order::Orderer;
-use crate::plan;
-use crate::record::{self, RecordError};
-use crate::requests::{AskingIngress, CertificateRequest, CertificateRequests, StoredCertificate, time_text};
+use crate::plan::{self, Chore};
+use crate::probes;
+use crate::record_secrets::RecordSecrets;
+use crate::requests::{CertificateRequest, CertificateRequests};
 
-/// Events expire after an hour, but a failure may last.
-const REPEAT_SECONDS: i64 = 30 * 60;
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
@@ -44,42 +46,49 @@ pub struct IssuerConfig {
     pub gateway_nodes: WatchScope,
 }
 
-type OrderOutcome = (PlannedOrder, Result<StoredCertificate, OrderFailure>);
+enum Outcome {
+    Order(Box<PlannedOrder>, Option<OrderFailure>),
+    Chores(Vec<ChoreOutcome>),
+}
 
 struct Issuer {
     orderer: Arc<Orderer>,
-    recorder: Recorder,
+    events: CertificateEvents,
     running: Vec<PlannedOrder>,
-    outcomes: FuturesUnordered<BoxFuture<'static, OrderOutcome>>,
-    /// The ended orders that the record lacks.
+    chores: ChoreAttempts,
+    outcomes: FuturesUnordered<BoxFuture<'static, Outcome>>,
+    probes: watch::Sender<Vec<Probe>>,
+    /// The ended orders and the results of probes that the stored history lacks.
     unrecorded: Vec<(PlannedOrder, Option<OrderFailure>)>,
-    /// The failures that have an Event, by the UID of the Ingress.
-    told: HashSet<(String, String)>,
-    repeat_at: i64,
+    probed: Vec<Probe>,
 }
 
-/// The end of the term drops the running orders. The record has them, so the next leader waits before it repeats them.
+/// The end of the term drops the running orders. The history has them, so the next leader waits before it repeats them,
+/// and it goes on with those that the CA may have signed.
 pub async fn lead(config: IssuerConfig, term: Shutdown) {
     let IssuerConfig { client, node, email, directory, requests, gateway_nodes, .. } = config;
     let informers = Informers::new(client.clone(), term.clone());
     let board = ChallengeBoard::new(informers.clone(), gateway_nodes);
     let issuer = Issuer {
-        recorder: Recorder::new(client.clone(), "coracle-acme", &node, &term),
+        events: CertificateEvents::new(Recorder::new(client.clone(), "coracle-acme", &node, &term)),
         orderer: Arc::new(Orderer { client, directory, email, requests, board, signing_in: Default::default() }),
         running: Vec::new(),
+        chores: ChoreAttempts::default(),
         outcomes: FuturesUnordered::new(),
+        probes: watch::Sender::default(),
         unrecorded: Vec::new(),
-        told: HashSet::new(),
-        repeat_at: 0,
+        probed: Vec::new(),
     };
-    term.race(issuer.run(informers)).await;
+    let (changes, probed) = mpsc::channel(1);
+    let probing = probes::run(issuer.orderer.clone(), issuer.probes.subscribe(), changes).boxed();
+    term.race(join(issuer.run(informers, probed), probing)).await;
 }
 
 impl Issuer {
-    async fn run(mut self, informers: Informers) {
+    async fn run(mut self, informers: Informers, mut probed: mpsc::Receiver<Vec<Probe>>) {
         let mut requests = self.orderer.requests.clone();
-        let records = informers.get::<Secret>(record::scope(&self.orderer.directory));
-        let mut record_changes = records.subscribe();
+        let accounts = informers.get::<Secret>(account::scope(&self.orderer.directory));
+        let mut account_changes = accounts.subscribe();
         let mut jumps = jumps();
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
@@ -97,10 +106,11 @@ impl Issuer {
 
             let time = UNIX_EPOCH + Duration::from_secs(next_look.unwrap_or_default().unsigned_abs());
             tokio::select! {
-                Some((order, outcome)) = self.outcomes.next() => self.end(order, outcome, &current.wanted),
+                Some(outcome) = self.outcomes.next() => self.end(outcome, &current.wanted),
+                Some(results) = probed.recv() => self.note_probes(results),
                 Ok(()) = requests.changed() => {}
-                _ = record_changes.next() => {}
-                Ok(()) = jumps.changed() => self.repeat_at = 0,
+                _ = account_changes.next() => {}
+                Ok(()) = jumps.changed() => self.events.repeat_now(),
                 () = sleep_until(time), if next_look.is_some() => {}
             }
         }
@@ -109,104 +119,85 @@ impl Issuer {
     /// Records the orders that have ended and those that are due, and only then starts the latter. Returns when to look again.
     async fn advance(&mut self, requests: &[CertificateRequest]) -> Result<Option<i64>, RecordError> {
         let orderer = self.orderer.clone();
-        let mut record = record::read(&orderer.client, &orderer.directory).await?;
+        let Orderer { client, directory, .. } = &*orderer;
+        // In this order, whatever another leader has signed since is in a history that the write below does not match.
+        let mut account = account::read(client, directory).await?;
+        let secrets = RecordSecrets::read(client).await?;
+        let records = secrets.records(directory);
         let now = Timestamp::now().as_second();
 
-        let before = record.history.clone();
+        let before = account.history.clone();
         for (order, failure) in &self.unrecorded {
-            record.history.finish(order, failure.as_ref(), now);
+            account.history.finish(order, failure.as_ref(), now);
         }
-        record.history.forget_old(now);
-        let orders = plan::begin_orders(requests, &self.running, &mut record.history, now);
-        if record.history != before {
-            record::write(&orderer.client, &orderer.directory, &mut record).await?;
+        for result in &self.probed {
+            account.history.note_probe(result, now);
+        }
+        let mut plan = plan::decide(requests, &records, &self.running, &mut account.history, now);
+        let obsolete = secrets.find_obsolete(directory, &plan.surplus, now);
+        plan.chores.extend(obsolete.into_iter().map(|(name, version)| Chore::Delete { name, version }));
+        self.start_chores(plan.chores, now);
+
+        account.history.set_refused_copies(self.chores.refused_copies());
+        if account.history != before {
+            account::write(client, directory, &mut account).await?;
         }
         self.unrecorded.clear();
+        self.probed.clear();
 
-        for order in orders {
-            self.start(order, record.key.clone());
+        for order in plan.orders {
+            self.start(order, account.key.clone());
         }
-        self.tell_failures(requests, &record.history, now);
-        let repeat_at = (!self.told.is_empty()).then_some(self.repeat_at);
-        Ok(plan::next_look(requests, &record.history, now).into_iter().chain(repeat_at).min())
+        self.probes.send_if_modified(|old| std::mem::replace(old, plan.probes) != *old);
+        let mut delays = find_delays(requests, &records, &account.history, now);
+        delays.retain(|delay| !self.running.iter().any(|order| order.hosts.iter().any(|host| host == delay.blamed)));
+        self.events.tell_failures(&delays, now);
+        Ok([plan.next_look, self.chores.next_look(), self.events.next_look()].into_iter().flatten().min())
     }
 
     fn start(&mut self, order: PlannedOrder, key: Vec<u8>) {
-        tracing::info!(namespace = order.namespace, secret = order.secret, hosts = ?order.hosts, "ordering a certificate");
+        let PlannedOrder { namespace, secret, hosts, .. } = &order;
+        tracing::info!(namespace, secret, ?hosts, resumed = order.resumes.is_some(), "ordering a certificate");
         self.running.push(order.clone());
 
         let orderer = self.orderer.clone();
         self.outcomes.push(Box::pin(async move {
-            let outcome = orderer.order(&order, key).await;
-            (order, outcome)
+            let failure = orderer.order(&order, key).await.err();
+            Outcome::Order(Box::new(order), failure)
         }));
     }
 
-    fn end(
-        &mut self,
-        order: PlannedOrder,
-        outcome: Result<StoredCertificate, OrderFailure>,
-        requests: &[CertificateRequest],
-    ) {
-        match &outcome {
-            Ok(stored) => self.tell_success(&order, stored, requests),
-            Err(failure) => tracing::warn!(causes = ?failure.causes, "the order of a certificate has failed"),
-        }
-        self.running.retain(|other| *other != order);
-        self.unrecorded.push((order, outcome.err()));
-    }
-
-    fn tell_success(&self, order: &PlannedOrder, stored: &StoredCertificate, requests: &[CertificateRequest]) {
-        let message = format!(
-            "The Secret {} has a certificate for {} until {}",
-            order.secret,
-            order.hosts.join(", "),
-            time_text(stored.not_after)
-        );
-        let own =
-            requests.iter().filter(|request| request.namespace == order.namespace && request.secret == order.secret);
-        let ingresses: BTreeSet<_> = own.flat_map(|request| request.hosts.values().flatten()).collect();
-        for ingress in ingresses {
-            self.recorder.event(
-                &reference(&order.namespace, ingress),
-                EventType::Normal,
-                "CertificateIssued",
-                &message,
-            );
+    fn start_chores(&mut self, planned: Vec<Chore>, now: i64) {
+        // A slow CA must not hold up the copies.
+        let (copies, others): (Vec<_>, Vec<_>) =
+            self.chores.begin(planned, now).into_iter().partition(|chore| matches!(chore, Chore::Copy { .. }));
+        for due in [copies, others].into_iter().filter(|due| !due.is_empty()) {
+            self.outcomes.push(chores::run_all(self.orderer.clone(), due).map(Outcome::Chores).boxed());
         }
     }
 
-    fn tell_failures(&mut self, requests: &[CertificateRequest], history: &OrderHistory, now: i64) {
-        let mut before = std::mem::take(&mut self.told);
-        if before.is_empty() || now >= self.repeat_at {
-            before.clear();
-            self.repeat_at = now + REPEAT_SECONDS;
-        }
+    fn note_probes(&mut self, results: Vec<Probe>) {
+        self.probed.retain(|old| results.iter().all(|new| new.host != old.host));
+        self.probed.extend(results);
+    }
 
-        let is_running = |host: &str| self.running.iter().any(|order| order.hosts.iter().any(|name| name == host));
-        let delays = plan::find_delays(requests, history, now);
-        for delay in delays.iter().filter(|delay| delay.obstacle.is_some() && !is_running(delay.host)) {
-            let message = delay.message();
-            for ingress in delay.request.hosts.get(delay.host).into_iter().flatten() {
-                let failure = (ingress.uid.clone(), message.clone());
-                if !before.contains(&failure) {
-                    let regarding = reference(&delay.request.namespace, ingress);
-                    let text = format!("{message}. {}", delay.remedy());
-                    self.recorder.event(&regarding, EventType::Warning, "CertificateFailed", &text);
+    fn end(&mut self, outcome: Outcome, requests: &[CertificateRequest]) {
+        match outcome {
+            Outcome::Order(order, failure) => {
+                if let Some(failure) = &failure {
+                    tracing::warn!(causes = ?failure.causes, "the order of a certificate has failed");
                 }
-                self.told.insert(failure);
+                self.running.retain(|other| *other != *order);
+                self.unrecorded.push((*order, failure));
+            }
+            Outcome::Chores(outcomes) => {
+                for outcome in outcomes {
+                    if let (Chore::Copy { secret, certificate }, None) = &outcome {
+                        self.events.tell_success(secret, certificate, requests);
+                    }
+                    self.chores.end(outcome, Timestamp::now().as_second());
+                }
             }
         }
-    }
-}
-
-fn reference(namespace: &str, ingress: &AskingIngress) -> ObjectReference {
-    ObjectReference {
-        api_version: Some(ingress.kind.api_version().to_owned()),
-        kind: Some(ingress.kind.name().to_owned()),
-        namespace: Some(namespace.to_owned()),
-        name: Some(ingress.name.clone()),
-        uid: Some(ingress.uid.clone()),
-        ..ObjectReference::default()
     }
 }

@@ -1,16 +1,27 @@
 //! Fetches the certificates of Ingresses from a CA, by ACME with HTTP-01 (RFC 8555).
 //!
 //! The gateways say which certificates are wanted, and answer the [`challenges`]. The server with the Lease orders. It must
-//! not know annotations or routes. Start reading at [`plan`] (pure: what to order when), then [`issuer`] and [`order`].
+//! not know annotations or routes. Start reading at [`records`] and [`plan`] (pure: what to order or copy when), then
+//! [`issuer`] and [`order`].
 
+mod account;
+mod cause;
 pub mod challenges;
+mod chores;
+mod delays;
+mod events;
 mod history;
 mod issuer;
 mod order;
+mod order_error;
 mod plan;
-mod record;
+mod probes;
+mod record_secrets;
+mod records;
+mod renewal_info;
 mod requests;
 pub mod secrets;
+mod supply;
 mod transport;
 
 use std::convert::Infallible;
@@ -22,8 +33,9 @@ use component_base::Shutdown;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
+pub use crate::account::RecordError;
 pub use crate::issuer::IssuerConfig;
-pub use crate::record::RecordError;
+pub use crate::record_secrets::{find_holders, record_scope};
 pub use crate::requests::{
     AskerKind, AskingIngress, CertificateRequest, CertificateRequests, MissingCertificate, NAMES_MAX,
     StoredCertificate, time_text,
@@ -63,12 +75,13 @@ pub fn find_missing<'a>(
     requests: &'a CertificateRequests,
 ) -> BoxFuture<'a, Result<Vec<MissingCertificate>, RecordError>> {
     Box::pin(async move {
-        let history = record::read(client, directory).await?.history;
+        let history = account::read(client, directory).await?.history;
+        let records = record_secrets::RecordSecrets::read(client).await?.records(directory);
         let now = jiff::Timestamp::now().as_second();
 
         let mut missing = requests.refused.clone();
-        missing
-            .extend(plan::find_delays(&requests.wanted, &history, now).iter().flat_map(plan::HostDelay::of_ingresses));
+        let delays = delays::find_delays(&requests.wanted, &records, &history, now);
+        missing.extend(delays.iter().flat_map(delays::HostDelay::of_ingresses));
         Ok(missing)
     })
 }

@@ -1,69 +1,37 @@
-//! One order, from the account to the Secret, and the hosts that are to blame if it fails.
+//! One order, from the account to the record, and the hosts that are to blame if it fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::Client;
-use client::raw::root_cause;
 use component_base::backoff::Backoff;
 use instant_acme::{
     Account, AuthorizationHandle, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, Key, NewOrder,
-    Order, Problem, RetryPolicy,
+    Order, OrderStatus, RetryPolicy,
 };
+use jiff::Timestamp;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::cause::Cause;
 use crate::challenges::{ChallengeAnswers, ChallengeBoard};
-use crate::history::{NOT_VALIDATED, OrderFailure, PlannedOrder};
+use crate::history::{OrderFailure, PlannedOrder};
+use crate::order_error::{OrderError, cause_of};
+use crate::records::{HostRecord, KeyPem, PEM_BYTES_MAX, PendingOrder, SignedCertificate};
 use crate::requests::{CertificateRequests, StoredCertificate};
-use crate::secrets::{self, SecretError, TlsContents};
+use crate::secrets::read_chain;
 use crate::transport::{AskedPauses, CaTransport};
+use crate::{record_secrets, renewal_info};
 
 const ORDER_LIMIT: Duration = Duration::from_mins(10);
 /// For each of the CA's steps: the validation of all hosts, and the signing.
 const STEP_LIMIT: Duration = Duration::from_secs(90);
+const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(STEP_LIMIT);
 const POLL_FIRST: Duration = Duration::from_millis(500);
 const POLL_MAX: Duration = Duration::from_secs(5);
-/// A certificate counts against the CA's limits, so it outlasts an election of the store.
-const WRITES_MAX: u32 = 8;
-
-#[derive(Debug, thiserror::Error)]
-enum OrderError {
-    #[error("{}", explain(.0))]
-    Account(instant_acme::Error),
-    #[error("{}", explain(.0))]
-    Ca(#[from] instant_acme::Error),
-    /// With the cause for each host that has failed.
-    #[error("{NOT_VALIDATED}")]
-    Validation(BTreeMap<String, String>),
-    #[error("the CA offers no HTTP-01 challenge")]
-    NoChallenge,
-    #[error("the servers cannot be given the challenge: {}", root_cause(.0))]
-    Challenges(kube::Error),
-    #[error("the CA's certificate is unreadable, or lacks a host")]
-    Unfit,
-    #[error("its Ingress or Secret has changed during the order")]
-    Unwanted,
-    #[error("the order took too long")]
-    Late,
-    #[error(transparent)]
-    Secret(#[from] SecretError),
-    #[error(transparent)]
-    Tls(#[from] pki::Error),
-}
-
-fn explain(error: &instant_acme::Error) -> String {
-    match error {
-        instant_acme::Error::Api(problem) => format!("the CA says: {}", detail(problem)),
-        other => other.to_string(),
-    }
-}
-
-fn detail(problem: &Problem) -> &str {
-    problem.detail.as_deref().or(problem.r#type.as_deref()).unwrap_or("an error without a text")
-}
+const COMMON_NAME_BYTES_MAX: usize = 64;
 
 /// What the orders of a leader share.
 pub struct Orderer {
@@ -77,39 +45,80 @@ pub struct Orderer {
 }
 
 impl Orderer {
-    /// `key` is the account's.
-    pub async fn order(&self, order: &PlannedOrder, key: Vec<u8>) -> Result<StoredCertificate, OrderFailure> {
+    /// Ends when the record has the certificate. `key` is the account's.
+    pub async fn order(&self, order: &PlannedOrder, key: Vec<u8>) -> Result<(), OrderFailure> {
         let transport =
-            CaTransport::new().map_err(|error| blame(&error.into(), &order.hosts, AskedPauses::default()))?;
+            CaTransport::new().map_err(|error| OrderError::Trust(error).blame(&order.hosts, AskedPauses::default()))?;
         let outcome = timeout(ORDER_LIMIT, self.fetch(order, key, &transport)).await.unwrap_or(Err(OrderError::Late));
 
         if let Err(error) = self.board.withdraw(&order.hosts).await {
             tracing::debug!(%error, "cannot withdraw an ACME challenge; the next order does");
         }
-        outcome.map_err(|error| blame(&error, &order.hosts, transport.pauses()))
+        outcome.map_err(|error| error.blame(&order.hosts, transport.pauses()))
     }
 
-    async fn fetch(
-        &self,
-        planned: &PlannedOrder,
-        key: Vec<u8>,
-        transport: &CaTransport,
-    ) -> Result<StoredCertificate, OrderError> {
+    async fn fetch(&self, planned: &PlannedOrder, key: Vec<u8>, transport: &CaTransport) -> Result<(), OrderError> {
         let account = self.sign_in(key, transport).await.map_err(OrderError::Account)?;
-        let identifiers: Vec<_> = planned.hosts.iter().cloned().map(Identifier::Dns).collect();
-        let mut order = account.new_order(&NewOrder::new(&identifiers)).await?;
+        let (mut order, pending) = match &planned.resumes {
+            Some(pending) => (self.find_again(&account, pending).await?, pending.clone()),
+            None => self.prepare(&account, planned, transport).await?,
+        };
 
+        let chain = sign(&mut order, &pending).await;
+        if order.state().status == OrderStatus::Invalid {
+            self.update_record(&pending.hosts, &|record| record.drop_pending(&pending)).await?;
+        }
+        let certificate = match chain.and_then(|chain| read_result(&pending, chain)) {
+            Err(error) if order.state().status == OrderStatus::Valid => return Err(self.lose(&pending, error).await),
+            result => result?,
+        };
+        Ok(self.update_record(&pending.hosts, &|record| record.complete(&pending, &certificate)).await?)
+    }
+
+    /// Has a new order validated, and records it with its key.
+    async fn prepare(
+        &self,
+        account: &Account,
+        planned: &PlannedOrder,
+        transport: &CaTransport,
+    ) -> Result<(Order, PendingOrder), OrderError> {
+        let mut order = create(account, planned).await?;
         let answers = find_answers(&mut order).await?;
         if !answers.is_empty() {
-            self.board.publish(&answers).await.map_err(OrderError::Challenges)?;
+            self.board.publish(&answers).await?;
         }
         validate(&mut order, transport).await?;
+        order.poll_ready(&PATIENCE).await?;
 
-        let patience = RetryPolicy::new().timeout(STEP_LIMIT);
-        order.poll_ready(&patience).await?;
-        let private_key = order.finalize().await?;
-        let chain = order.poll_certificate(&patience).await?;
-        self.store(planned, TlsContents { mark: None, chain: chain.as_bytes(), key: private_key.as_bytes() }).await
+        // The namespace may have lost a host meanwhile.
+        if !self.is_wanted(&planned.namespace, &planned.hosts) {
+            return Err(OrderError::Unwanted);
+        }
+        let pending = PendingOrder {
+            namespace: planned.namespace.clone(),
+            hosts: planned.hosts.clone(),
+            url: order.url().to_owned(),
+            key: KeyPem(pki::KeyPair::generate()?.to_pem()),
+            start: Timestamp::now().as_second(),
+        };
+        self.update_record(&pending.hosts, &|record| record.add_pending(&pending)).await?;
+        Ok((order, pending))
+    }
+
+    async fn find_again(&self, account: &Account, pending: &PendingOrder) -> Result<Order, OrderError> {
+        match account.order(pending.url.clone()).await {
+            Ok(order) => Ok(order),
+            Err(error) => Err(self.lose(pending, error.into()).await),
+        }
+    }
+
+    /// Gives an order up if the error shows that its certificate cannot be had. Returns the error to report.
+    async fn lose(&self, pending: &PendingOrder, error: OrderError) -> OrderError {
+        if !error.is_final() {
+            return error;
+        }
+        let recorded = self.update_record(&pending.hosts, &|record| record.give_up(pending)).await;
+        recorded.map_or_else(OrderError::from, |()| error)
     }
 
     /// The CA finds the account by its key, or creates it. So a CA that has lost it needs no repair.
@@ -125,31 +134,62 @@ impl Orderer {
         Ok(account)
     }
 
-    async fn store(&self, order: &PlannedOrder, fetched: TlsContents<'_>) -> Result<StoredCertificate, OrderError> {
-        let mark = fetched.mark_for(&self.directory);
-        let contents = TlsContents { mark: Some(&mark), ..fetched };
-        let has_all = |stored: &StoredCertificate| order.hosts.iter().all(|host| stored.hosts.contains(host));
-        let stored = contents.certificate_from(&self.directory).filter(has_all).ok_or(OrderError::Unfit)?;
+    pub async fn update_record(
+        &self,
+        hosts: &[String],
+        change: &(dyn Fn(&mut HostRecord) + Sync),
+    ) -> Result<(), kube::Error> {
+        record_secrets::update(&self.client, &self.directory, hosts, change).await
+    }
 
-        let mut backoff = Backoff::new(POLL_FIRST, POLL_MAX);
-        while self.is_wanted(order) {
-            match secrets::write(&self.client, &order.namespace, &order.secret, contents).await {
-                Ok(()) => return Ok(stored),
-                Err(error) if error.may_pass() && backoff.failures() < WRITES_MAX => backoff.wait().await,
-                Err(error) => return Err(error.into()),
-            }
+    pub fn is_wanted(&self, namespace: &str, hosts: &[String]) -> bool {
+        let requests = self.requests.borrow();
+        let mut own = requests.wanted.iter().filter(|request| request.namespace == namespace);
+        own.any(|request| hosts.iter().all(|host| request.hosts.contains_key(host)))
+    }
+}
+
+/// An order that names the certificate that it replaces is exempt from limits. The CA refuses the name if another order
+/// or account has a claim to that certificate.
+async fn create(account: &Account, planned: &PlannedOrder) -> Result<Order, instant_acme::Error> {
+    let identifiers: Vec<_> = planned.hosts.iter().cloned().map(Identifier::Dns).collect();
+    if let Some(old) = planned.replaces.as_deref().and_then(renewal_info::identifier) {
+        match account.new_order(&NewOrder::new(&identifiers).replaces(old)).await {
+            Err(error) if !cause_of(&error).kind.may_pass() => {}
+            result => return result,
         }
-        Err(OrderError::Unwanted)
     }
+    account.new_order(&NewOrder::new(&identifiers)).await
+}
 
-    /// The namespace may have lost a host meanwhile.
-    fn is_wanted(&self, order: &PlannedOrder) -> bool {
-        self.requests.borrow().wanted.iter().any(|request| {
-            request.namespace == order.namespace
-                && request.secret == order.secret
-                && order.hosts.iter().all(|host| request.hosts.contains_key(host))
-        })
+/// Returns the chain. An order that an earlier attempt has finalized is only downloaded.
+async fn sign(order: &mut Order, pending: &PendingOrder) -> Result<String, OrderError> {
+    if order.state().status == OrderStatus::Ready {
+        order.finalize_csr(&signing_request(pending)?).await?;
     }
+    Ok(order.poll_certificate(&PATIENCE).await?)
+}
+
+/// In DER.
+fn signing_request(pending: &PendingOrder) -> Result<Vec<u8>, pki::Error> {
+    let common_name = pending.hosts.iter().find(|host| host.len() <= COMMON_NAME_BYTES_MAX).map_or("", String::as_str);
+    let names = pki::Sans { hostnames: pending.hosts.clone(), ips: Vec::new() };
+    let pem = pki::KeyPair::from_pem(pending.key.0.as_bytes())?.request(common_name, &[], &names)?;
+    Ok(pki::inspect::pem_blocks(&pem).pop().map(|block| block.der).unwrap_or_default())
+}
+
+fn read_result(pending: &PendingOrder, chain: String) -> Result<SignedCertificate, OrderError> {
+    let facts = read_chain(chain.as_bytes())
+        .filter(|facts| pending.hosts.iter().all(|host| facts.hosts.contains(host)) && chain.len() <= PEM_BYTES_MAX)
+        .ok_or(OrderError::Unfit)?;
+    Ok(SignedCertificate {
+        namespace: pending.namespace.clone(),
+        facts: StoredCertificate { hosts: pending.hosts.clone(), ..facts },
+        chain,
+        key: pending.key.clone(),
+        recorded_at: Timestamp::now().as_second(),
+        ..SignedCertificate::default()
+    })
 }
 
 /// A host that the CA has validated lately needs no answer.
@@ -176,8 +216,8 @@ async fn validate(order: &mut Order, transport: &CaTransport) -> Result<(), Orde
         let Some(mut challenge) = authorization.challenge(ChallengeType::Http01) else { continue };
         if is_pending && challenge.status == ChallengeStatus::Pending {
             match challenge.set_ready().await {
-                Err(error @ instant_acme::Error::Api(_)) => {
-                    causes.insert(challenge.identifier().to_string(), explain(&error));
+                Err(instant_acme::Error::Api(problem)) => {
+                    causes.insert(challenge.identifier().to_string(), Cause::of_challenge(&problem));
                 }
                 told => told?,
             }
@@ -202,72 +242,17 @@ async fn wait_for_result(
     authorization: &mut AuthorizationHandle<'_>,
     transport: &CaTransport,
     deadline: Instant,
-) -> Result<Option<String>, instant_acme::Error> {
+) -> Result<Option<Cause>, instant_acme::Error> {
     let mut backoff = Backoff::new(POLL_FIRST, POLL_MAX);
     while authorization.status == AuthorizationStatus::Pending {
         if authorization.refresh().await?.status != AuthorizationStatus::Pending || Instant::now() >= deadline {
             break;
         }
-        let asked = u64::try_from(transport.pauses().poll_at - jiff::Timestamp::now().as_second()).unwrap_or(0);
+        let asked = u64::try_from(transport.pauses().poll_at - Timestamp::now().as_second()).unwrap_or(0);
         sleep(backoff.next_delay().max(Duration::from_secs(asked).min(STEP_LIMIT))).await;
     }
 
     let problem = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref());
-    let cause = format!("{NOT_VALIDATED}: {}", problem.map_or("it has no result in time", detail));
+    let cause = problem.map_or_else(|| Cause::not_validated("it has no result in time"), Cause::of_challenge);
     Ok((authorization.status != AuthorizationStatus::Valid).then_some(cause))
-}
-
-/// A failure that names no host is that of all.
-fn blame(error: &OrderError, hosts: &[String], pauses: AskedPauses) -> OrderFailure {
-    let cause_of = |host: &String| match error {
-        OrderError::Validation(causes) => causes.get(host).cloned(),
-        OrderError::Ca(instant_acme::Error::Api(problem)) => {
-            find_mention(problem, host).map(|text| format!("the CA says: {text}"))
-        }
-        _ => None,
-    };
-    let mut causes: BTreeMap<_, _> = hosts.iter().filter_map(|host| Some((host.clone(), cause_of(host)?))).collect();
-    if causes.is_empty() {
-        causes.extend(hosts.iter().map(|host| (host.clone(), error.to_string())));
-    }
-
-    // Most limits concern one name or domain, and one namespace must not pause the others with those.
-    let pauses_all = pauses.is_unavailable || matches!(error, OrderError::Account(_));
-    OrderFailure { causes, retry_at: pauses.retry_at, pauses_all }
-}
-
-/// CAs name a refused host in a subproblem, or only in the text.
-fn find_mention<'a>(problem: &'a Problem, host: &str) -> Option<&'a str> {
-    let text = detail(problem);
-    let identifier = Identifier::Dns(host.to_owned());
-    if let Some(own) = problem.subproblems.iter().find(|part| part.identifier.as_ref() == Some(&identifier)) {
-        return Some(own.detail.as_deref().unwrap_or(text));
-    }
-
-    let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !matches!(letter, '.' | '-'));
-    words.any(|word| word.trim_end_matches('.') == host).then_some(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{from_value, json};
-
-    use super::*;
-
-    #[test]
-    fn a_refusal_counts_for_the_hosts_that_it_names() {
-        let hosts = ["a.example", "www.a.example"].map(str::to_owned);
-        let part = json!({"identifier": {"type": "dns", "value": "a.example"}, "detail": "CAA forbids it"});
-        for (problem, blamed) in [
-            (json!({"detail": "Cannot issue for \"www.a.example\": forbidden"}), &hosts[1..]),
-            (json!({"detail": "Some names are refused", "subproblems": [part]}), &hosts[..1]),
-            (json!({"detail": "too many certificates for this set of names"}), &hosts[..]),
-        ] {
-            let error = OrderError::Ca(instant_acme::Error::Api(from_value(problem).unwrap()));
-            let failure = blame(&error, &hosts, AskedPauses { retry_at: 7, ..AskedPauses::default() });
-
-            assert_eq!((failure.retry_at, failure.pauses_all), (7, false));
-            assert_eq!(Vec::from_iter(failure.causes.into_keys()), blamed);
-        }
-    }
 }

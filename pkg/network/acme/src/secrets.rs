@@ -1,7 +1,10 @@
 //! The Secrets with fetched certificates, and how Coracle tells its own from others.
 
+use std::time::Duration;
+
 use client::raw::root_cause;
 use client::{Api, Client};
+use component_base::backoff::Backoff;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PostParams;
@@ -11,6 +14,10 @@ use crate::requests::StoredCertificate;
 
 /// It has the CA's directory and a hash of what Coracle wrote. So a Secret whose certificate somebody has replaced is theirs.
 const MARK: &str = "coracle.io/acme";
+const RETRY_FIRST: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// They outlast an election of the store.
+const RETRIES_MAX: u32 = 5;
 
 /// What a Secret has.
 #[derive(Clone, Copy)]
@@ -22,7 +29,7 @@ pub struct TlsContents<'a> {
 }
 
 impl<'a> TlsContents<'a> {
-    fn of(secret: &'a Secret) -> Self {
+    pub(crate) fn of(secret: &'a Secret) -> Self {
         let value = |key| secret.data.as_ref().and_then(|data| data.get(key)).map_or(&[][..], |value| &value.0);
         let mark = secret.metadata.annotations.as_ref().and_then(|all| all.get(MARK));
         Self { mark: mark.map(String::as_str), chain: value("tls.crt"), key: value("tls.key") }
@@ -40,30 +47,62 @@ impl<'a> TlsContents<'a> {
     /// The certificate, if Coracle has fetched it from this CA.
     pub fn certificate_from(&self, directory: &str) -> Option<StoredCertificate> {
         self.mark.filter(|mark| *mark == self.mark_for(directory))?;
-        let facts = certificate_facts(pki::tls::certs_from_pem(self.chain).ok()?.first()?)?;
-        Some(StoredCertificate { hosts: facts.dns_names, not_before: facts.not_before, not_after: facts.not_after })
+        read_chain(self.chain)
     }
+}
+
+/// The first certificate of a chain in PEM.
+pub(crate) fn read_chain(chain: &[u8]) -> Option<StoredCertificate> {
+    let facts = certificate_facts(pki::tls::certs_from_pem(chain).ok()?.first()?)?;
+    Some(StoredCertificate { hosts: facts.dns_names, not_before: facts.not_before, not_after: facts.not_after })
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
-    #[error("somebody else has written its Secret meanwhile")]
+    #[error("somebody else has written it meanwhile")]
     Foreign,
-    #[error("its Secret cannot be written: {}", match .0 { kube::Error::Api(status) => status.message.clone(), other => root_cause(other) })]
+    #[error("it or its Ingress has changed meanwhile")]
+    Outdated,
+    #[error("{}", refusal_text(.0))]
     Api(#[from] kube::Error),
 }
 
-impl SecretError {
-    pub fn may_pass(&self) -> bool {
-        match self {
-            Self::Foreign => false,
-            Self::Api(kube::Error::Api(status)) => matches!(status.code, 409 | 429 | 500..),
-            Self::Api(_) => true,
-        }
+pub(crate) fn refusal_text(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        other => root_cause(other),
     }
 }
 
-/// Creates the Secret, or replaces Coracle's own. The write names the version that was read, so it loses every race.
+/// Repeats a request after a conflict, or while the API server cannot answer.
+pub(crate) async fn with_retries<T, F: Future<Output = Result<T, kube::Error>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, kube::Error> {
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
+    loop {
+        match attempt().await {
+            Err(error) if may_pass(&error) && backoff.failures() < RETRIES_MAX => {}
+            result => return result,
+        }
+        backoff.wait().await;
+    }
+}
+
+fn may_pass(error: &kube::Error) -> bool {
+    !matches!(error, kube::Error::Api(status) if !matches!(status.code, 409 | 429 | 500..))
+}
+
+/// Creates or replaces a Secret. The write names the version that was read, so it loses every race.
+pub(crate) async fn put(secrets: &Api<Secret>, secret: &Secret) -> Result<(), kube::Error> {
+    let name = secret.metadata.name.as_deref().unwrap_or_default();
+    let written = match secret.metadata.resource_version {
+        Some(_) => secrets.replace(name, &PostParams::default(), secret),
+        None => secrets.create(&PostParams::default(), secret),
+    };
+    written.unread().await
+}
+
+/// Creates the Secret, or replaces Coracle's own.
 pub(crate) async fn write(
     client: &Client,
     namespace: &str,
@@ -71,12 +110,12 @@ pub(crate) async fn write(
     contents: TlsContents<'_>,
 ) -> Result<(), SecretError> {
     let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
-    let secret = filled(secrets.get_opt(name).await?, name, contents).ok_or(SecretError::Foreign)?;
-    let written = match secret.metadata.resource_version {
-        Some(_) => secrets.replace(name, &PostParams::default(), &secret),
-        None => secrets.create(&PostParams::default(), &secret),
-    };
-    Ok(written.unread().await?)
+    with_retries(|| write_once(&secrets, name, contents)).await?.ok_or(SecretError::Foreign)
+}
+
+async fn write_once(secrets: &Api<Secret>, name: &str, contents: TlsContents<'_>) -> Result<Option<()>, kube::Error> {
+    let Some(secret) = filled(secrets.get_opt(name).await?, name, contents) else { return Ok(None) };
+    put(secrets, &secret).await.map(Some)
 }
 
 /// `None` if the Secret is somebody else's. It has no owner, so a new Ingress finds the certificate of a deleted one.

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::raw::root_cause;
-use component_base::http::{BoxError, Client, body};
+use component_base::http::{Body, BoxError, Client, body, full_body};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::response::Parts;
 use http::{Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use hyper_util::client::legacy::{self, connect::HttpConnector};
@@ -18,16 +19,27 @@ use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use parking_lot::Mutex;
 
+use crate::cause::CauseKind;
+
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
-enum TransportError {
+pub enum TransportError {
     #[error("no answer from the CA at {0}: {1}")]
     Unreachable(String, String),
-    #[error("the CA answers {1} at {0}")]
+    #[error("the CA at {0} answers {1}")]
     Status(Uri, StatusCode),
+}
+
+impl TransportError {
+    pub fn kind(&self) -> CauseKind {
+        match self {
+            Self::Unreachable(..) => CauseKind::UnreachableCa,
+            Self::Status(_, status) => CauseKind::of_status(status.as_u16()).unwrap_or(CauseKind::UnfitCa),
+        }
+    }
 }
 
 /// What the CA's answers have asked for, in Unix seconds.
@@ -68,11 +80,17 @@ impl CaTransport {
         *self.pauses.lock()
     }
 
-    async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, TransportError> {
+    /// For what needs no signature.
+    pub async fn get(&self, url: &str) -> Result<Bytes, BoxError> {
+        let request = Request::get(url).header(USER_AGENT, "coracle-acme").body(full_body(Bytes::new()))?;
+        Ok(self.clone().send(request).await?.1)
+    }
+
+    async fn send(self, request: Request<Body>) -> Result<(Parts, Bytes), TransportError> {
         let url = request.uri().clone();
         let is_signed = request.method() == Method::POST;
         let exchange = async {
-            let (parts, received) = self.client.request(request.map(body)).await?.into_parts();
+            let (parts, received) = self.client.request(request).await?.into_parts();
             let bytes = Limited::new(body(received), BODY_BYTES_MAX).collect().boxed().await?.to_bytes();
             Ok::<_, BoxError>((parts, bytes))
         };
@@ -89,7 +107,7 @@ impl CaTransport {
         if !parts.status.is_success() && !is_explained {
             return Err(TransportError::Status(url, parts.status));
         }
-        Ok(BytesResponse { parts, body: Box::new(bytes) })
+        Ok((parts, bytes))
     }
 
     fn note(&self, status: StatusCode, asked: i64) {
@@ -108,8 +126,11 @@ impl HttpClient for CaTransport {
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let sending = self.clone().send(request);
-        Box::pin(async move { sending.await.map_err(|error| instant_acme::Error::Other(error.into())) })
+        let sending = self.clone().send(request.map(body));
+        Box::pin(async move {
+            let (parts, bytes) = sending.await.map_err(|error| instant_acme::Error::Other(error.into()))?;
+            Ok(BytesResponse { parts, body: Box::new(bytes) })
+        })
     }
 }
 

@@ -165,7 +165,7 @@ pub const ROLES: &[RoleRow] = &[
     role(
         "coracle:acme",
         &[
-            ("list,watch", "", "secrets", ""),
+            ("delete,list,watch", "", "secrets", ""),
             ("create", "", "configmaps", ""),
             ("list,patch,watch", "", "configmaps", "coracle-acme-challenges"),
             ("create", "coordination.k8s.io", "leases", ""),

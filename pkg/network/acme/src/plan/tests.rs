@@ -1,76 +1,16 @@
-//! Plays hours and months against a pretend CA.
+//! Plays hours and months of single cases against the pretend CA.
 
+use super::model::{DAY, HOUR, START, World};
 use super::*;
 use crate::history::OrderFailure;
-use crate::requests::StoredCertificate;
-
-const HOUR: i64 = 3600;
-const DAY: i64 = 24 * HOUR;
-const START: i64 = 1_800_000_000;
-
-#[derive(Default)]
-struct World {
-    now: i64,
-    requests: Vec<CertificateRequest>,
-    /// As it is stored.
-    history: String,
-    /// The hosts that the CA cannot validate.
-    bad: Vec<&'static str>,
-    /// The CA's answer for those.
-    refusal: OrderFailure,
-    /// Whether each leader dies before its orders end.
-    leaders_die: bool,
-    orders: Vec<PlannedOrder>,
-}
-
-fn request(namespace: &str, hosts: &str) -> CertificateRequest {
-    let names = hosts.split(' ').map(|host| (host.to_owned(), Vec::new())).collect();
-    CertificateRequest { namespace: namespace.to_owned(), secret: hosts.to_owned(), hosts: names, stored: None }
-}
+use crate::records::HostRecord;
 
 impl World {
-    /// Each text has the hosts of one Secret.
-    fn new(secrets: &[&str]) -> Self {
-        let requests = secrets.iter().map(|hosts| request("team", hosts)).collect();
-        Self { now: START, requests, history: "{}".to_owned(), bad: vec!["bad"], ..Self::default() }
-    }
-
-    fn history(&self) -> OrderHistory {
-        serde_json::from_str(&self.history).unwrap()
-    }
-
-    /// Every round has a new leader, which knows only what is stored.
-    fn play(&mut self, seconds: i64) {
-        let end = self.now + seconds;
-        while self.now < end {
-            let mut history = self.history();
-            history.forget_old(self.now);
-            let orders = begin_orders(&self.requests, &[], &mut history, self.now);
-            for order in &orders {
-                if !self.leaders_die {
-                    history.finish(order, self.answer(order).as_ref(), self.now);
-                }
-            }
-
-            if orders.is_empty() {
-                self.now = next_look(&self.requests, &history, self.now).map_or(end, |next| next.min(end));
-            }
-            self.orders.extend(orders);
-            self.history = serde_json::to_string(&history).unwrap();
-        }
-    }
-
-    fn answer(&mut self, order: &PlannedOrder) -> Option<OrderFailure> {
-        let bad = order.hosts.iter().filter(|host| self.bad.contains(&host.as_str()));
-        let causes: std::collections::BTreeMap<_, _> = bad.map(|host| (host.clone(), "no answer".to_owned())).collect();
-        if !causes.is_empty() {
-            return Some(OrderFailure { causes, ..self.refusal.clone() });
-        }
-
-        let stored =
-            StoredCertificate { hosts: order.hosts.clone(), not_before: self.now, not_after: self.now + 90 * DAY };
-        self.requests.iter_mut().find(|request| request.secret == order.secret).unwrap().stored = Some(stored);
-        None
+    /// Each text has the hosts of one Secret, and is its name.
+    fn with(secrets: &[&str]) -> Self {
+        let mut world = Self::new(0);
+        secrets.iter().for_each(|hosts| world.ask("team", hosts, hosts));
+        world
     }
 
     /// The seconds since the start at which a host was in an order.
@@ -79,27 +19,36 @@ impl World {
         own.map(|order| order.start - START).collect()
     }
 
-    fn most_in_an_hour(&self, host: &str) -> usize {
+    fn most_within(&self, seconds: i64, host: &str) -> usize {
         let times = self.times(host);
-        times.iter().map(|from| times.iter().filter(|time| (*from..=from + HOUR).contains(time)).count()).max().unwrap()
+        times
+            .iter()
+            .map(|from| times.iter().filter(|time| (*from..=from + seconds).contains(time)).count())
+            .max()
+            .unwrap()
     }
 
-    fn certified(&self, request: usize) -> String {
-        self.requests[request].stored.as_ref().map(|stored| stored.hosts.join(" ")).unwrap_or_default()
+    fn certified(&self, secret: &str) -> String {
+        let copy = self.store.secrets.get(&("team".to_owned(), secret.to_owned()));
+        copy.map(|copy| copy.facts.hosts.join(" ")).unwrap_or_default()
     }
 
     fn messages(&self) -> Vec<String> {
-        find_delays(&self.requests, &self.history(), self.now).iter().map(HostDelay::message).collect()
+        self.status(|delay| delay.message())
+    }
+
+    fn begin(&mut self, running: &[PlannedOrder]) -> Vec<PlannedOrder> {
+        decide(&self.requests(), &self.store.records, running, &mut self.store.history, self.now).orders
     }
 }
 
 #[test]
 fn a_second_host_does_not_take_the_secret_from_one_that_was_just_issued() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::with(&["a"]);
     world.play(1);
     // The gateway reads the second Ingress before the new Secret.
-    world.requests[0].hosts.insert("b".to_owned(), Vec::new());
-    world.requests[0].stored = None;
+    world.ask("team", "a", "b");
+    world.store.secrets.clear();
     world.play(HOUR);
 
     assert_eq!(Vec::from_iter(world.orders.iter().map(|order| order.hosts.join(" "))), ["a", "a b"]);
@@ -107,7 +56,7 @@ fn a_second_host_does_not_take_the_secret_from_one_that_was_just_issued() {
 
 #[test]
 fn a_certificate_is_renewed_with_a_third_of_its_time_left() {
-    let mut world = World::new(&["a b"]);
+    let mut world = World::with(&["a b"]);
     assert_eq!(world.messages(), ["a has no certificate yet", "b has no certificate yet"]);
 
     world.play(130 * DAY);
@@ -116,73 +65,177 @@ fn a_certificate_is_renewed_with_a_third_of_its_time_left() {
 }
 
 #[test]
-fn a_bad_host_has_five_orders_in_an_hour_and_holds_up_no_other() {
-    for secrets in [&["bad", "good"][..], &["bad good"]] {
-        let mut world = World::new(secrets);
-        world.play(1);
-        assert_eq!(world.certified(secrets.len() - 1), "good");
+fn a_certificate_is_renewed_when_the_ca_asks_for_it() {
+    let mut world = World::with(&["a"]);
+    world.play(HOUR);
+    world.issued.values_mut().for_each(|issued| issued.is_revoked = true);
+    world.play(3 * DAY);
 
-        world.play(HOUR);
-        assert_eq!(world.times("bad"), [0, 10, 70, 430, 2590]);
+    assert_eq!(world.times("a"), [0, DAY]);
+    assert_eq!(world.orders[1].replaces.as_deref(), Some("1"));
+}
+
+#[test]
+fn short_certificates_do_not_count_for_a_week() {
+    let mut record = HostRecord::default();
+    let hosts = vec!["a".to_owned()];
+    for start in (0..10).map(|number| number * 16 * HOUR) {
+        assert!(record.weekly_limit_end(&hosts, start) <= start);
+        let facts = StoredCertificate { hosts: hosts.clone(), not_before: start, not_after: start + DAY };
+        record.adopt(&SignedCertificate { facts, chain: start.to_string(), recorded_at: start, ..Default::default() });
+    }
+}
+
+#[test]
+fn a_bad_host_has_five_orders_in_an_hour_at_most_and_holds_up_no_other() {
+    for secrets in [&["bad", "good"][..], &["bad good"]] {
+        let mut world = World::with(secrets);
+        world.probe_result = Some(false);
+        world.play(1);
+        assert_eq!(world.certified(secrets[secrets.len() - 1]), "good");
+
+        world.play(HOUR + 1);
+        assert_eq!(world.times("bad"), [0, 10, 70, 430, HOUR + 1]);
         assert_eq!(world.messages(), ["bad has no certificate: no answer"]);
 
-        world.play(61 * DAY);
-        assert_eq!(world.most_in_an_hour("bad"), 5);
-        assert!(world.times("bad").len() < 300);
-        assert_eq!(world.requests.last().unwrap().stored.as_ref().unwrap().not_before, START + 60 * DAY);
+        world.play(400 * DAY);
+        assert!(world.times("bad").len() < 550);
 
         world.bad.clear();
-        world.play(7 * HOUR);
-        assert!(world.messages().is_empty());
+        world.play(DAY + HOUR);
+        assert!(world.messages().is_empty() && world.broken.is_empty());
     }
+}
+
+#[test]
+fn a_mended_name_is_ordered_at_once_at_any_time() {
+    for mended_after in [5, 90, 480, 2600, HOUR + 2, 3 * DAY] {
+        let mut world = World::with(&["bad"]);
+        world.play(mended_after);
+        world.bad.clear();
+        world.play(1);
+        assert_eq!((world.certified("bad").as_str(), world.broken.len()), ("bad", 0), "after {mended_after} s");
+    }
+}
+
+#[test]
+fn a_probe_that_sees_more_than_the_ca_spends_few_orders() {
+    let mut world = World::with(&["bad"]);
+    world.probe_result = Some(true);
+    world.play(HOUR);
+    assert_eq!(world.times("bad"), [0, 0, 60, 420]);
+
+    for round in 0..2000 {
+        world.probe_result = Some(round % 2 == 0);
+        world.play(30);
+    }
+    assert!(world.most_within(HOUR, "bad") <= 5 && world.times("bad").len() < 32);
 }
 
 #[test]
 fn leaders_that_die_forget_no_order() {
-    let mut world = World { leaders_die: true, ..World::new(&["good"]) };
+    let mut world = World::with(&["good"]);
+    world.deaths = 1.0;
     world.play(DAY);
-    assert_eq!(world.most_in_an_hour("good"), 5);
+    assert_eq!(world.most_within(HOUR, "good"), 5);
 }
 
 #[test]
 fn new_ingresses_secrets_and_namespaces_reset_no_limit() {
-    for host in ["bad", "good"] {
-        let mut world = World::new(&[]);
-        for round in 0..500 {
-            world.requests = vec![request(&format!("team-{round}"), host)];
+    for (host, orders) in [("bad", 4), ("good", 5)] {
+        let mut world = World::with(&[]);
+        for round in 0..150 {
+            world.ask(&format!("team-{round}"), "tls", host);
             world.play(10);
-            world.requests.clear();
+            world.store.ingresses.clear();
             world.play(10);
         }
-        assert_eq!(world.most_in_an_hour(host), 5, "{host}");
+        assert_eq!(world.orders.len(), orders, "{host}");
     }
 }
 
 #[test]
-fn a_failed_renewal_shows_at_once_and_keeps_the_certificate_until_it_nears_its_end() {
-    let mut world = World::new(&["a b"]);
+fn a_refused_or_deleted_secret_causes_no_order() {
+    let mut world = World::with(&["a"]);
+    world.full.insert("team".to_owned());
     world.play(DAY);
-    world.bad.push("b");
+    assert_eq!(world.messages(), ["a has no certificate: the Secret a cannot be written: no quota"]);
+
+    world.full.clear();
+    world.play(1);
+    assert_eq!(world.certified("a"), "a");
+
+    world.store.ingresses.clear();
+    world.store.secrets.clear();
+    world.ask("team", "renamed", "a");
+    world.play(1);
+    assert_eq!((world.certified("renamed").as_str(), world.orders.len()), ("a", 1));
+}
+
+#[test]
+fn the_sixth_host_of_a_secret_does_not_wait() {
+    let mut world = World::with(&[]);
+    for number in 1..=9 {
+        world.ask("team", "shared", &format!("app{number}"));
+        world.play(16);
+        assert_eq!((world.messages(), world.orders.len()), (vec![], number));
+    }
+}
+
+#[test]
+fn a_host_that_waits_for_another_names_it() {
+    let mut world = World::with(&["a"]);
+    world.play(DAY);
+    world.bad.insert("a".to_owned());
+    world.ask("team", "a", "b");
+    world.play(HOUR);
+    assert_eq!(world.messages(), ["b has no certificate: it waits for a, which has the same Secret: no answer"]);
+}
+
+#[test]
+fn the_history_and_the_certificates_of_version_0_5_0_are_taken_over() {
+    let mut world = World::with(&["a"]);
+    world.play(60);
+    world.store.records.clear();
+    let hosts = serde_json::json!({
+        "a": {"namespace": "team", "orders": vec![START; 5], "failures": 0, "retryAt": START + 10, "cause": ""},
+        "bad": {"namespace": "team", "orders": [START], "failures": 3, "retryAt": START + 400, "cause": "the CA cannot validate it: 404"},
+    });
+    world.store.history = serde_json::from_value(serde_json::json!({"hosts": hosts, "pausedUntil": 0})).unwrap();
+    world.play(1);
+    world.store.secrets.clear();
+    world.play(1);
+
+    assert_eq!((world.certified("a").as_str(), world.orders.len()), ("a", 1));
+    assert!(world.store.history.free_at("team", "a") <= world.now && world.store.history.probe("bad").is_some());
+}
+
+#[test]
+fn a_failed_renewal_shows_at_once_and_keeps_the_certificate_until_it_nears_its_end() {
+    let mut world = World::with(&["a b"]);
+    world.play(DAY);
+    world.bad.insert("b".to_owned());
 
     world.play(59 * DAY + 1);
     assert_eq!(
-        world.messages(),
-        ["the certificate of b ends at 2027-04-15 08:00:00 UTC and is not renewed: no answer"]
+        world.messages()[1],
+        "the certificate of b ends at 2027-04-15 08:00:00 UTC and is not renewed: no answer"
     );
 
     world.play(20 * DAY);
-    assert_eq!(world.certified(0), "a b");
+    assert_eq!(world.certified("a b"), "a b");
     world.play(2 * DAY);
-    assert_eq!(world.certified(0), "a");
+    assert_eq!(world.certified("a b"), "a");
 }
 
 #[test]
 fn the_ca_names_the_time_of_the_next_order() {
     for (pauses_all, of_other) in [(false, 60), (true, DAY)] {
-        let refusal = OrderFailure { retry_at: START + DAY, pauses_all, ..OrderFailure::default() };
-        let mut world = World { refusal, ..World::new(&["bad"]) };
+        let mut world = World::with(&["bad"]);
+        world.refusal = OrderFailure { retry_at: START + DAY, pauses_all, ..OrderFailure::default() };
         world.play(60);
-        world.requests.push(request("team", "other"));
+        world.bad.clear();
+        world.ask("team", "other", "other");
 
         world.play(DAY - 59);
         assert_eq!((world.times("bad"), world.times("other")), (vec![0, DAY], vec![of_other]));
@@ -192,21 +245,21 @@ fn the_ca_names_the_time_of_the_next_order() {
 #[test]
 fn a_clock_that_was_ahead_blocks_nothing() {
     for ahead in [2 * HOUR, 3 * DAY, 365 * DAY] {
-        let mut world = World { now: START + ahead, ..World::new(&["bad"]) };
+        let mut world = World::with(&["bad"]);
+        (world.now, world.probe_result) = (START + ahead, Some(false));
         world.play(HOUR);
         world.now = START;
         world.bad.clear();
 
         world.play(1);
-        assert_eq!(world.certified(0), "bad", "{ahead} s ahead");
+        assert_eq!(world.certified("bad"), "bad", "{ahead} s ahead");
     }
 }
 
 #[test]
 fn a_namespace_with_countless_hosts_leaves_room_for_others() {
-    let mut world = World::new(&[]);
-    world.requests.extend((0..220).map(|number| request("flood", &format!("host-{number}"))));
-    world.requests.push(request("team", "good"));
+    let mut world = World::with(&["good"]);
+    (0..220).map(|number| format!("host-{number}")).for_each(|host| world.ask("flood", &host, &host));
 
     world.play(1);
     assert_eq!((world.orders.len(), world.times("good")), (201, vec![0]));
@@ -217,22 +270,39 @@ fn a_namespace_with_countless_hosts_leaves_room_for_others() {
 }
 
 #[test]
-fn a_host_is_in_one_order_at_a_time() {
-    let requests = [request("team", "a"), request("team", "a b"), request("team", "c")];
-    let mut history = OrderHistory::default();
-    let running = begin_orders(&requests, &[], &mut history, START);
+fn many_failing_hosts_do_not_spend_the_orders_of_the_account() {
+    let mut world = World::with(&[]);
+    for host in (0..100).map(|number| format!("host-{number}")) {
+        world.ask("flood", &host, &host);
+        world.bad.insert(host);
+    }
+    world.play(4 * HOUR);
+    assert!(world.broken.is_empty(), "{:?}", world.broken);
+}
 
+#[test]
+fn records_that_nobody_wants_have_a_limit() {
+    let mut world = World::with(&["0"]);
+    world.store.records.extend((0..SPARE_RECORDS_MAX + 2).map(|number| (number.to_string(), HostRecord::default())));
+    assert_eq!(find_surplus(&world.requests(), &world.store.records), ["1"]);
+}
+
+#[test]
+fn a_host_is_in_one_order_at_a_time() {
+    let mut world = World::with(&["a", "a b", "c"]);
+    let running = world.begin(&[]);
     assert_eq!(running.iter().map(|order| order.secret.as_str()).collect::<Vec<_>>(), ["a", "c"]);
-    assert!(begin_orders(&requests, &running, &mut history, START + 60).is_empty());
+
+    world.now += 60;
+    assert!(world.begin(&running).is_empty());
 }
 
 #[test]
 fn slow_orders_of_one_namespace_leave_room_for_another() {
-    let mut requests: Vec<_> = (0..40).map(|number| request("rival", &format!("slow-{number}"))).collect();
-    let mut history = OrderHistory::default();
-    let running = begin_orders(&requests, &[], &mut history, START);
+    let mut world = World::with(&[]);
+    (0..40).map(|number| format!("slow-{number}")).for_each(|host| world.ask("rival", &host, &host));
+    let running = world.begin(&[]);
 
-    requests.push(request("team", "good"));
-    let later = begin_orders(&requests, &running, &mut history, START + 1);
-    assert_eq!(later.iter().map(|order| order.secret.as_str()).collect::<Vec<_>>(), ["good"]);
+    world.ask("team", "good", "good");
+    assert_eq!(world.begin(&running).iter().map(|order| order.secret.as_str()).collect::<Vec<_>>(), ["good"]);
 }

@@ -5,19 +5,20 @@ use client::{Api, Client, WatchScope};
 use component_base::hash::fnv32a;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{ObjectMeta, PostParams};
+use kube::api::ObjectMeta;
 use serde_json::json;
 
 use crate::history::OrderHistory;
+use crate::secrets::put;
 
-const NAMESPACE: &str = "kube-system";
+pub const NAMESPACE: &str = "kube-system";
 const TYPE: &str = "coracle.io/acme-account";
 const KEY: &str = "key";
 const HISTORY: &str = "history";
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    #[error("the Secret of the ACME account: {}", root_cause(.0))]
+    #[error("the Secrets of ACME in {NAMESPACE}: {}", root_cause(.0))]
     Api(#[from] kube::Error),
     #[error("the Secret {NAMESPACE}/{0} is damaged; delete it, and Coracle creates a new ACME account")]
     Damaged(String),
@@ -33,7 +34,7 @@ pub struct AccountRecord {
     metadata: ObjectMeta,
 }
 
-fn name(directory: &str) -> String {
+pub fn name(directory: &str) -> String {
     format!("coracle-acme-{:08x}", fnv32a(directory.as_bytes()))
 }
 
@@ -59,18 +60,12 @@ pub async fn write(client: &Client, directory: &str, record: &mut AccountRecord)
         record.key = instant_acme::Key::generate_pkcs8()?.1.secret_pkcs8_der().to_vec();
     }
 
-    let name = name(directory);
     let data = [(KEY, record.key.clone()), (HISTORY, json!(record.history).to_string().into_bytes())];
     let secret = Secret {
-        metadata: ObjectMeta { name: Some(name.clone()), ..record.metadata.clone() },
+        metadata: ObjectMeta { name: Some(name(directory)), ..record.metadata.clone() },
         type_: Some(TYPE.to_owned()),
         data: Some(data.into_iter().map(|(key, value)| (key.to_owned(), ByteString(value))).collect()),
         ..Secret::default()
     };
-    let secrets = Api::<Secret>::namespaced(client.clone(), NAMESPACE);
-    let written = match record.metadata.resource_version {
-        Some(_) => secrets.replace(&name, &PostParams::default(), &secret),
-        None => secrets.create(&PostParams::default(), &secret),
-    };
-    Ok(written.unread().await?)
+    Ok(put(&Api::namespaced(client.clone(), NAMESPACE), &secret).await?)
 }
