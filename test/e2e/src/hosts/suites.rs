@@ -110,6 +110,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("the_guide_to_dev_clusters_is_followed", manual::applications::development::on_a_laptop),
     ("the_guide_to_ci_is_followed", manual::applications::development::in_ci),
     ("the_guide_to_https_is_followed", manual::applications::https::followed),
+    ("the_guide_to_wildcards_is_followed", manual::applications::wildcard::followed),
     ("the_guide_to_users_is_followed", manual::applications::users::followed),
     ("the_guide_to_recovery_is_followed", manual::recovery::followed),
     ("the_guide_to_failover_is_followed", manual::failover::followed),

@@ -39,6 +39,11 @@ pub struct Visit {
 impl Pebble {
     /// Lets the hosts trust the CA's own port. Its certificates last for `lifetime`.
     pub fn start(hosts: &mut [Host], lifetime: Duration) -> anyhow::Result<Self> {
+        Self::start_with_dns(hosts, lifetime, DNS)
+    }
+
+    /// The same for a CA that asks the name server at this address and port.
+    pub fn start_with_dns(hosts: &mut [Host], lifetime: Duration, name_server: &str) -> anyhow::Result<Self> {
         let file = |name: &str| work_dir().join(format!("pebble-{name}"));
         let authority = pki::CertificateAuthority::generate("pebble's port")?;
         let leaf =
@@ -63,7 +68,7 @@ impl Pebble {
         dns.args(["-dns01", DNS, "-management", DNS_CONTROL, "-defaultIPv4", GATEWAY]);
         dns.args(["-defaultIPv6=", "-http01=", "-https01=", "-tlsalpn01="]).stdout(File::create(file("dns.log"))?);
         let mut ca = Command::new("pebble");
-        ca.arg("-config").arg(file("config")).args(["-dnsserver", DNS]).stdout(log.try_clone()?).stderr(log);
+        ca.arg("-config").arg(file("config")).args(["-dnsserver", name_server]).stdout(log.try_clone()?).stderr(log);
         // Its random faults and pauses would make the counts of orders a matter of luck.
         ca.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0"), ("PEBBLE_AUTHZREUSE", "0")]);
         let dns = dns.spawn().context("install Debian's package pebble")?;

@@ -89,10 +89,15 @@ impl Manual {
 
     /// Fails if a block of these pages has not run.
     pub fn finish(&self, pages: &[&str]) -> anyhow::Result<()> {
+        self.finish_sections(|page, _| pages.contains(&page))
+    }
+
+    /// The same for the sections that `is_meant` chooses by their page and heading.
+    pub fn finish_sections(&self, is_meant: impl Fn(&str, &str) -> bool) -> anyhow::Result<()> {
         let followed = self.followed.borrow();
         let rest = self.blocks.iter().enumerate().filter(|(index, _)| !followed.contains(index));
         let rest = rest.map(|(_, block)| block.place());
-        let rest: Vec<_> = rest.filter(|place| pages.contains(&place.0) && !ELSEWHERE.contains(place)).collect();
+        let rest: Vec<_> = rest.filter(|place| is_meant(place.0, place.1) && !ELSEWHERE.contains(place)).collect();
         ensure!(rest.is_empty(), "no step of this test runs the blocks at {rest:?}");
         Ok(())
     }

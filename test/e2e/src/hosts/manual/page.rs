@@ -72,4 +72,9 @@ impl Page {
     pub fn finish(&self) -> anyhow::Result<()> {
         self.manual.finish(&[self.path])
     }
+
+    /// The same for some of its headings, where several scenarios share a page.
+    pub fn finish_sections(&self, is_meant: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+        self.manual.finish_sections(|page, heading| page == self.path && is_meant(heading))
+    }
 }

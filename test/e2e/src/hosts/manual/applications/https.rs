@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::{Page, log_in};
+use super::{Page, log_in, wildcard};
 use crate::hosts::acme::pebble::Pebble;
 use crate::hosts::{Host, explained, start};
 use crate::kubectl::eventually;
@@ -29,7 +29,7 @@ pub fn followed() -> anyhow::Result<()> {
         guide.run_all(server, "4. Redirect HTTP to HTTPS", 0..1)?;
         guide.until(&visitor, "4. Redirect HTTP to HTTPS", 1, &format!("https://{DOMAIN}/"))?;
         own_certificate(&guide, server)?;
-        guide.finish()
+        guide.finish_sections(|heading| !wildcard::SECTIONS.contains(&heading))
     })
 }
 

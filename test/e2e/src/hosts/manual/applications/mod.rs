@@ -5,6 +5,7 @@ pub mod flux;
 pub mod hardening;
 pub mod https;
 pub mod users;
+pub mod wildcard;
 
 use super::notes::IMAGE;
 use super::{HOME, Page};
