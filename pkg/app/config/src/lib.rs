@@ -315,13 +315,14 @@ impl ServerOptions {
         self
     }
 
-    /// A rehearsal may have production's configuration, with its bucket, shared directory, addresses and servers.
+    /// A rehearsal may have production's configuration, with its bucket, shared directory, addresses, servers and CA.
     fn keep_from_production(&mut self) {
         self.is_rehearsal = true;
         self.offsite.bucket.is_read_only = true;
         self.snapshots.disable_snapshots = true;
         self.volumes.volume_backups = false;
         self.virtual_addresses = virtual_addresses::VirtualAddressOptions::default();
+        self.acme.acme_email = None;
         self.api.advertise_address = None;
         self.member.server = None;
         self.member.token = joining::TokenOptions { token: None, token_file: None };
@@ -480,6 +481,19 @@ mod tests {
     #[test]
     fn the_flags_are_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn a_rehearsal_orders_no_certificates() {
+        let data = tempfile::tempdir().unwrap();
+        let line = ["server", "--acme-email=a@example.com", "--data-dir", data.path().to_str().unwrap()];
+        let command = <ServerOptions as clap::Args>::augment_args(clap::Command::new("server"));
+        let options =
+            <ServerOptions as clap::FromArgMatches>::from_arg_matches(&command.get_matches_from(line)).unwrap();
+        assert!(options.clone().with_implied().acme.acme_email.is_some());
+
+        backup::rehearsal::mark(data.path()).unwrap();
+        assert_eq!(options.with_implied().acme.acme_email, None);
     }
 
     #[test]

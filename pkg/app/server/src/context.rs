@@ -35,6 +35,8 @@ pub struct ServerContext {
     pub gateway_ports: watch::Sender<Vec<gateway::PortState>>,
     /// The certificates that the Ingresses want, as this server's gateway sees them.
     pub certificate_requests: watch::Sender<Arc<acme::CertificateRequests>>,
+    /// What is wrong with the certificates that this server's gateway serves.
+    pub certificate_faults: watch::Sender<Vec<gateway::CertificateFault>>,
     pub copies: Arc<membership::copied_server::CopyFindings>,
     /// Another cluster that wants this one's virtual addresses.
     pub conflicting_cluster: watch::Sender<Option<virtual_ip::ConflictingCluster>>,
@@ -102,6 +104,7 @@ impl ServerContext {
             awaited_policies: watch::Sender::default(),
             gateway_ports: watch::Sender::default(),
             certificate_requests: watch::Sender::default(),
+            certificate_faults: watch::Sender::default(),
             options: Arc::new(options),
         })
     }

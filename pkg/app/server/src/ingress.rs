@@ -51,6 +51,8 @@ pub fn start(
             directory: options.acme.acme_directory.clone(),
             requests: context.certificate_requests.clone(),
         }),
+        is_rehearsal: options.is_rehearsal,
+        certificate_faults: context.certificate_faults.clone(),
     };
     data_plane::start(|| supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone())));
     receiver

@@ -17,6 +17,13 @@ use crate::hosts::{ByHost, covers, preferred};
 use crate::types::Secret;
 
 const NAMES_SHOWN: usize = 10;
+const WARNING_SECONDS_MAX: i64 = 30 * 24 * 60 * 60;
+
+/// From this Unix time on, a certificate ends soon: with a sixth of its lifetime left, and 30 days at most. Issuers renew
+/// with a third left, so one that works is done by then, however short the lifetime.
+pub fn warning_time(facts: &CertificateFacts) -> i64 {
+    facts.not_after - ((facts.not_after - facts.not_before) / 6).min(WARNING_SECONDS_MAX)
+}
 
 /// The certificates of a port.
 #[derive(Debug)]
@@ -57,6 +64,13 @@ impl ServerNames {
         }
         names
     }
+
+    /// The certificate that clients of a host in lower case get, unless it is the fallback.
+    pub fn find(&self, host: &str) -> Option<&Arc<CertifiedKey>> {
+        let is_of_guest = self.hosts_of_guests.contains(host);
+        let of_ingress = self.ingresses.find(host).next().map(|(rank, key)| (if is_of_guest { 0 } else { rank }, key));
+        preferred(self.listeners.find(host).next(), of_ingress)
+    }
 }
 
 /// The certificates of a port, which can be replaced while connections use them.
@@ -83,11 +97,7 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let names = self.0.load();
         let host = hello.server_name().unwrap_or_default().to_ascii_lowercase();
-        let is_of_guest = names.hosts_of_guests.contains(&host);
-        let of_ingress =
-            names.ingresses.find(&host).next().map(|(rank, key)| (if is_of_guest { 0 } else { rank }, key));
-        let found = preferred(names.listeners.find(&host).next(), of_ingress);
-        found.or(names.fallback.as_ref()).cloned()
+        names.find(&host).or(names.fallback.as_ref()).cloned()
     }
 }
 
@@ -128,6 +138,30 @@ impl SecretCache {
         entry.certificate.as_ref().map(|(certificate, _)| certificate.clone()).map_err(|unusable| *unusable)
     }
 
+    /// The start of the round, in Unix seconds.
+    pub fn now(&self) -> i64 {
+        self.now
+    }
+
+    /// What the certificate of a Secret says, if it can be served.
+    pub fn facts(&mut self, key: &ObjectKey, secret: &Secret) -> Option<&CertificateFacts> {
+        self.get(key, Some(secret)).ok()?;
+        self.current.get(key)?.certificate.as_ref().ok().map(|(_, facts)| facts)
+    }
+
+    /// The certificates that this round has asked for, with their Secrets.
+    pub fn readable(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<CertifiedKey>, &CertificateFacts)> {
+        self.current.iter().filter_map(|(secret, parsed)| {
+            let (certificate, facts) = parsed.certificate.as_ref().ok()?;
+            Some((secret, certificate, facts))
+        })
+    }
+
+    /// Says why a Secret that this round has asked for cannot be served.
+    pub fn find_unusable(&self, key: &ObjectKey) -> Option<UnusableCertificate> {
+        self.current.get(key)?.certificate.as_ref().err().copied()
+    }
+
     /// Says why clients of `host` will not accept a Secret that this round has asked for.
     pub fn find_fault(&self, key: &ObjectKey, host: &str) -> Option<String> {
         let fault = match &self.current.get(key)?.certificate {
@@ -143,11 +177,10 @@ impl SecretCache {
         Some(format!("{key}: {fault}"))
     }
 
-    /// Waits until a certificate becomes valid or expires, or the clock is set.
+    /// Waits until a certificate becomes valid, ends soon or expires, or the clock is set.
     pub async fn validity_changed(&self) {
         let mut jumps = component_base::clock::jumps();
-        let readable = self.current.values().filter_map(|parsed| parsed.certificate.as_ref().ok());
-        let times = readable.flat_map(|(_, facts)| [facts.not_before, facts.not_after]);
+        let times = self.readable().flat_map(|(_, _, facts)| [facts.not_before, warning_time(facts), facts.not_after]);
         let next = times.filter(|time| *time > self.now).min();
         let time = UNIX_EPOCH + Duration::from_secs(next.unwrap_or_default().unsigned_abs());
         tokio::select! {

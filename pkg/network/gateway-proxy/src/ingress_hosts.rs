@@ -41,7 +41,8 @@ impl IngressRoute {
         path.get(..fixed.len()).filter(|start| start.eq_ignore_ascii_case(&fixed)).unwrap_or_default()
     }
 
-    /// Whether a newer route of another namespace may have the requests for `longer`, a path below this one.
+    /// Whether a newer route of another namespace may have the requests for `longer`, a path below this one. For a
+    /// challenge, [`ChallengeRights`](crate::owner::ChallengeRights) has already left out the namespaces that may not.
     pub fn makes_room_for(&self, other: &RouteOwner, longer: &[u8], rank: Rank) -> bool {
         self.owner.shares_with(other).unwrap_or_else(|| {
             // Sign-in services, such as oauth2-proxy, have a path on each host that they protect.
@@ -103,8 +104,9 @@ impl IngressHosts {
         self.0.find(host).flat_map(|(_, namespaces)| namespaces).filter_map(move |routes| routes.find(host, path))
     }
 
-    pub fn find(&self, host: &str, path: &str) -> Option<RankedRoute<'_>> {
-        let mut candidates = self.candidates(host, path);
+    /// Only the routes of the objects that `admits` accepts compete.
+    pub fn find(&self, host: &str, path: &str, admits: impl Fn(&RouteOwner) -> bool) -> Option<RankedRoute<'_>> {
+        let mut candidates = self.candidates(host, path).filter(|(_, route)| admits(&route.owner));
         let first = candidates.next()?;
         let mut all: Vec<_> = candidates.filter(|(_, other)| !std::ptr::eq(*other, first.1)).collect();
         if all.is_empty() {

@@ -27,7 +27,7 @@ pub enum EventNotice {
     NotServed(String),
     NoBackend(String),
     BadCertificate(String),
-    /// The Ingress asks for a certificate that may not be ordered. The text has the remedy.
+    /// An Ingress or a Gateway asks for a certificate that may not be ordered. The text has the remedy.
     NoCertificate(String),
     /// The values of a HelmChartConfig that only the real Traefik reads.
     ValuesIgnored(String),
@@ -48,7 +48,7 @@ impl EventNotice {
             Self::NoBackend(why) => ("BackendNotFound", format!("A backend cannot answer: {why}")),
             Self::BadCertificate(why) => (
                 "InvalidCertificate",
-                format!("Clients will not trust the host because of the Secret in spec.tls: {why}"),
+                format!("Clients will not trust the host, unless another Secret has its certificate: {why}"),
             ),
             Self::Ignored(why) => ("AnnotationIgnored", format!("A setting has no effect: {why}")),
             Self::NoCertificate(text) => ("CertificateNotOrdered", text.clone()),

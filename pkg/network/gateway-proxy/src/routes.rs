@@ -10,7 +10,7 @@ use crate::dialect::IngressDialect;
 use crate::hosts::{ByHost, Rank, preferred};
 use crate::ingress_hosts::{IngressHosts, IngressRoute, RankedRoute};
 use crate::origin::ClientConnection;
-use crate::owner::RouteOwner;
+use crate::owner::{ChallengeRights, RouteOwner};
 use crate::refusal::RequestRefusal;
 use crate::rule::{Route, Rule};
 use crate::site::ListenerAddress;
@@ -74,18 +74,20 @@ impl PortRoutes {
     }
 
     /// Returns the route with the more precise host if both an Ingress and a route of a Gateway match.
-    fn find<B>(&self, host: &str, path: &str, request: &Request<B>) -> Option<MatchedRule> {
-        let of_gateway = self.find_route(host, path, &|route| route.conditions.are_met_by(path, request));
+    fn find<B>(&self, host: &str, path: &str, request: &Request<B>, rights: &ChallengeRights) -> Option<MatchedRule> {
+        let admits = |owner: &RouteOwner| rights.admit(host, path, &owner.namespace);
+        let of_gateway =
+            self.find_route(host, path, &|route| admits(&route.owner) && route.conditions.are_met_by(path, request));
         let of_gateway = of_gateway.map(|(rank, route)| {
             (rank, MatchedRule { rule: route.rule.clone(), prefix: route.prefix, owner: route.owner.clone() })
         });
-        let of_ingress = self.ingresses.find(host, path);
+        let of_ingress = self.ingresses.find(host, path, admits);
 
         let prefers_ingress =
             of_ingress.zip(of_gateway.as_ref()).is_some_and(|(ingress, (_, route))| comes_before(ingress, route, path));
         let of_ingress = of_ingress.map(|(rank, route)| (rank, route.into()));
         let found = if prefers_ingress { preferred(of_ingress, of_gateway) } else { preferred(of_gateway, of_ingress) };
-        found.or_else(|| Some(self.snippet_routes.find(host).next()?.1.into()))
+        found.or_else(|| Some(self.snippet_routes.find(host).find(|(_, route)| admits(&route.owner))?.1.into()))
     }
 }
 
@@ -108,6 +110,7 @@ fn comes_before((rank, ingress): RankedRoute<'_>, route: &MatchedRule, path: &st
 #[derive(Debug, Default)]
 pub struct Routes {
     pub sites: HashMap<ListenerAddress, PortRoutes>,
+    pub challenge_rights: ChallengeRights,
     /// The port that sends all clients to HTTPS.
     pub redirecting_port: Option<u16>,
     /// Those of the flags together with those in the values for Traefik.
@@ -119,7 +122,7 @@ pub struct Routes {
 impl Routes {
     /// Whether the request would reach a route of the class `traefik` if it had this path.
     pub fn is_for_traefik<B>(&self, site: &ListenerAddress, host: &str, path: &str, request: &Request<B>) -> bool {
-        let found = self.sites.get(site).and_then(|port| port.find(host, path, request));
+        let found = self.sites.get(site).and_then(|port| port.find(host, path, request, &self.challenge_rights));
         found.is_some_and(|found| found.rule.dialect == IngressDialect::Traefik)
     }
 
@@ -161,7 +164,7 @@ impl Routes {
         {
             return Err(RequestRefusal(StatusCode::MISDIRECTED_REQUEST, "this connection is for other hosts"));
         }
-        let find = |path: &str| port?.find(host, path, request);
+        let find = |path: &str| port?.find(host, path, request, &self.challenge_rights);
         let path = request.uri().path();
         let found =
             find(path).ok_or(if self.is_partial { RequestRefusal::LOADING } else { RequestRefusal::NO_ROUTE })?;

@@ -165,13 +165,7 @@ pub struct SecretAnnotations {
     #[serde(rename = "coracle.io/acme")]
     pub acme_mark: Option<Box<str>>,
     #[serde(rename = "cert-manager.io/certificate-name")]
-    certificate_name: Option<IgnoredAny>,
-}
-
-impl SecretAnnotations {
-    pub fn is_of_cert_manager(&self) -> bool {
-        self.certificate_name.is_some()
-    }
+    pub certificate_name: Option<Box<str>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -22,7 +22,7 @@ use gateway_proxy::traefik_routers::RouterSettings;
 use gateway_proxy::variables::VariableTemplate;
 use http::{HeaderName, Method, StatusCode};
 
-use crate::certificate_wishes::{CERT_RESOLVER, names_resolver};
+use crate::acme_annotations::{CERT_RESOLVER, names_resolver};
 use crate::class::IngressDialect;
 use crate::service_settings::ServiceSettings;
 

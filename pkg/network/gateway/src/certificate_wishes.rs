@@ -1,5 +1,6 @@
-//! Which Ingresses ask for a certificate by ACME, and which of their hosts may have one. No I/O.
+//! Which Ingresses and Gateways ask for a certificate by ACME, and which of their hosts may have one. No I/O.
 
+mod refusals;
 #[cfg(test)]
 mod tests;
 
@@ -7,44 +8,141 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use acme::secrets::TlsContents;
-use acme::{AskerKind, AskingIngress, CertificateRequest, CertificateRequests, MissingCertificate, NAMES_MAX};
+use acme::{AskingIngress, CertificateRequest, CertificateRequests, MissingCertificate, NAMES_MAX};
+use apimachinery::validation::is_dns1123_subdomain;
 use client::ObjectKey;
-use gateway_proxy::annotation_reader::flag;
 use gateway_proxy::hosts::covers;
 use gateway_proxy::notices::EventNotice;
 use gateway_proxy::types::{Ingress, Secret};
 
+use self::refusals::WishRefusal;
+use crate::acme_annotations::{CertificateUser, names_resolver};
 use crate::compile::find_tls_hosts;
-use crate::host_owners::HostOwners;
+use crate::host_aliases::HostRedirect;
+use crate::host_owners::{HostOwners, wildcard_of};
 
-const TLS_ACME: &str = "kubernetes.io/tls-acme";
-/// Its value names a resolver of Traefik. Any name means the cluster's CA.
-pub const CERT_RESOLVER: &str = "traefik.ingress.kubernetes.io/router.tls.certresolver";
+pub type FindSecret<'a> = dyn Fn(&ObjectKey) -> Option<Arc<Secret>> + 'a;
 
-pub fn names_resolver(annotations: &BTreeMap<String, String>) -> bool {
-    annotations.iter().any(|(key, value)| key.eq_ignore_ascii_case(CERT_RESOLVER) && !value.trim().is_empty())
+/// A Gateway with its listeners that end TLS.
+pub struct GatewayListeners<'a> {
+    pub user: CertificateUser<'a>,
+    pub listeners: Vec<HttpsListener>,
 }
 
-fn is_of_cert_manager(ingress: &Ingress) -> bool {
-    let mut keys = ingress.metadata.annotations.keys().chain(ingress.metadata.labels.keys());
-    keys.any(|key| key.split('/').next().is_some_and(|domain| domain.ends_with("cert-manager.io")))
+pub struct HttpsListener {
+    /// Empty for all hosts.
+    pub host: String,
+    /// `None` if its first reference is to something else.
+    pub secret: Option<ObjectKey>,
 }
 
-fn asks(ingress: &Ingress) -> bool {
-    let annotations = &ingress.metadata.annotations;
-    let has_flag = annotations.get(TLS_ACME).and_then(|value| flag(value.trim())) == Some(true);
-    (has_flag || names_resolver(annotations)) && !is_of_cert_manager(ingress)
+/// Whether the cluster fetches certificates.
+#[derive(Clone, Copy)]
+pub enum AcmeMode<'a> {
+    /// With the URL of the CA's directory.
+    On(&'a str),
+    Off,
+    Rehearsal,
 }
 
-/// For a value such as `yes`, which cert-manager does not take either.
-pub fn find_unreadable_wish(ingress: &Ingress) -> Option<EventNotice> {
-    let value = ingress.metadata.annotations.get(TLS_ACME).filter(|value| flag(value.trim()).is_none())?;
-    Some(EventNotice::NoCertificate(format!("{TLS_ACME} must be \"true\" or \"false\", not {value:?}")))
+/// The objects that can ask, and what their wishes depend on.
+pub struct WishInputs<'a, 'b> {
+    pub ingresses: &'a [Arc<Ingress>],
+    pub redirects: &'b [HostRedirect],
+    pub gateways: &'b [GatewayListeners<'a>],
+    pub owners: &'a HostOwners,
+    /// Without cert-manager, its annotations are leftovers, as in the values of many charts.
+    pub has_cert_manager: bool,
+    pub find_secret: &'b FindSecret<'b>,
+}
+
+struct CertificateWish<'a> {
+    user: CertificateUser<'a>,
+    /// Empty for a rule or a listener without one.
+    host: String,
+    secret: ObjectKey,
+    /// Whether the object names the Secret.
+    is_named: bool,
+    /// The Secret, if it exists.
+    stored: Option<Arc<Secret>>,
+    /// A refusal that does not depend on the host.
+    obstacle: Option<WishRefusal>,
+}
+
+/// The Secrets that objects name for their hosts.
+#[derive(Default)]
+struct NamedSecrets {
+    /// By namespace and host, each Secret of an Ingress with whether somebody is going to fill it.
+    of_ingresses: HashMap<(String, String), Vec<(ObjectKey, bool)>>,
+    of_cert_manager: HashSet<ObjectKey>,
+}
+
+impl<'a> WishInputs<'a, '_> {
+    fn is_left(&self, user: CertificateUser<'_>) -> bool {
+        self.has_cert_manager && user.names_cert_manager()
+    }
+
+    fn named_secrets(&self) -> NamedSecrets {
+        let mut named = NamedSecrets::default();
+        for ingress in self.ingresses {
+            let user = CertificateUser::ingress(&ingress.metadata);
+            let (is_asking, is_left) = (user.asks(), self.is_left(user));
+            for (host, secret) in find_tls_hosts(std::slice::from_ref(ingress)) {
+                named.of_cert_manager.extend(is_left.then(|| secret.clone()));
+                let place = (ingress.metadata.namespace.clone(), host);
+                named.of_ingresses.entry(place).or_default().push((secret, is_asking || is_left));
+            }
+        }
+        let left = self.gateways.iter().filter(|gateway| self.is_left(gateway.user));
+        named.of_cert_manager.extend(left.flat_map(|gateway| &gateway.listeners).filter_map(|one| one.secret.clone()));
+        named
+    }
+
+    fn wish(&self, user: CertificateUser<'a>, host: String, secret: ObjectKey) -> CertificateWish<'a> {
+        let stored = (self.find_secret)(&secret);
+        CertificateWish { user, host, secret, is_named: true, stored, obstacle: None }
+    }
+
+    fn wishes_of_ingress(&self, ingress: &'a Arc<Ingress>, named: &NamedSecrets) -> Vec<CertificateWish<'a>> {
+        let user = CertificateUser::ingress(&ingress.metadata);
+        let with_secret = find_tls_hosts(std::slice::from_ref(ingress)).into_iter();
+        let mut wishes: Vec<_> = with_secret.map(|(host, secret)| self.wish(user, host, secret)).collect();
+
+        let namespace = &ingress.metadata.namespace;
+        for host in hosts_without_secret(ingress, self.redirects) {
+            // One for each host: the Ingresses of a host share it, and a bad host has no neighbours.
+            let secret = ObjectKey::new(namespace, &format!("acme-{host}"));
+            let names = [wildcard_of(&host), host.clone()].into_iter().filter(|name| covers(name, &host));
+            let mut others = names.filter_map(|name| named.of_ingresses.get(&(namespace.clone(), name))).flatten();
+            let is_new = (self.find_secret)(&secret).is_none();
+            if !others.any(|(other, is_promised)| (self.find_secret)(other).is_some() || (*is_promised && is_new)) {
+                wishes.push(CertificateWish { is_named: false, ..self.wish(user, host.clone(), secret) });
+            }
+        }
+        wishes
+    }
+
+    fn wishes_of_gateway(&self, gateway: &GatewayListeners<'a>) -> Vec<CertificateWish<'a>> {
+        let user = gateway.user;
+        if gateway.listeners.is_empty() {
+            let obstacle = Some(WishRefusal::NoHttpsListener);
+            return vec![CertificateWish { obstacle, ..self.wish(user, String::new(), ObjectKey::default()) }];
+        }
+
+        let mut wishes = Vec::new();
+        for HttpsListener { host, secret } in &gateway.listeners {
+            // A ReferenceGrant allows a Gateway to read a Secret, not to write it.
+            let secret = secret.clone().filter(|secret| secret.namespace == user.metadata.namespace);
+            let obstacle = (secret.is_none() && !host.is_empty()).then_some(WishRefusal::NoSecret);
+            wishes.push(CertificateWish { obstacle, ..self.wish(user, host.clone(), secret.unwrap_or_default()) });
+        }
+        wishes
+    }
 }
 
 /// The hosts that an Ingress asks for without naming a Secret. Traefik takes all hosts of the rules; `tls-acme` takes
-/// them only if `spec.tls` chooses none.
-fn hosts_without_secret(ingress: &Ingress) -> Vec<String> {
+/// them only if `spec.tls` chooses none. A name that redirects to one of them needs a certificate too.
+fn hosts_without_secret(ingress: &Ingress, redirects: &[HostRedirect]) -> Vec<String> {
     let unnamed = || ingress.spec.tls.iter().filter(|tls| tls.secret_name.is_empty());
     let takes_rules = names_resolver(&ingress.metadata.annotations)
         || ingress.spec.tls.is_empty()
@@ -55,167 +153,98 @@ fn hosts_without_secret(ingress: &Ingress) -> Vec<String> {
     if takes_rules && ingress.spec.rules.is_empty() && hosts.is_empty() {
         hosts.push(String::new());
     }
+    for redirect in redirects.iter().filter(|one| one.owner.metadata.namespace == ingress.metadata.namespace) {
+        if hosts.contains(&redirect.to) {
+            hosts.push(redirect.from.clone());
+        }
+    }
     hosts.sort();
     hosts.dedup();
     hosts
 }
 
-fn wildcard_of(host: &str) -> String {
-    format!("*.{}", host.split_once('.').unwrap_or_default().1)
-}
-
-struct CertificateWish<'a> {
-    ingress: &'a Ingress,
-    /// Empty for a rule without one.
-    host: String,
-    secret: ObjectKey,
-    /// Whether `spec.tls` names the Secret.
-    is_named: bool,
-}
-
-/// Why nothing is ordered for a host.
-enum WishRefusal<'a> {
-    Off,
-    NoHost,
-    Wildcard,
-    NoRule,
-    OtherOwner(&'a str),
-    ForeignSecret,
-    TooManyHosts,
-}
-
-impl WishRefusal<'_> {
-    /// The cause and the remedy.
-    fn describe(&self, wish: &CertificateWish<'_>) -> (String, &'static str) {
-        let CertificateWish { host, secret, .. } = wish;
-        let (cause, remedy) = match self {
-            Self::Off => {
-                let remedy = "Run `coracle settings set acme-email=you@example.com` on a server.";
-                return ("Coracle orders no certificates without the setting acme-email".to_owned(), remedy);
-            }
-            Self::NoHost => {
-                return ("Coracle orders no certificate without a host".to_owned(), "Give the rules a host name.");
-            }
-            Self::Wildcard => {
-                ("a wildcard needs a DNS challenge".to_owned(), "Let cert-manager fetch it, or list the single hosts.")
-            }
-            Self::NoRule => ("no rule has this host".to_owned(), "Add a rule for it, or take it out of spec.tls."),
-            Self::OtherOwner(owner) => {
-                (format!("the host belongs to the namespace {owner}"), "Ask for it in an Ingress of that namespace.")
-            }
-            Self::ForeignSecret => (
-                format!("somebody else has written the Secret {}", secret.name),
-                "Delete that Secret or name another one, or remove the annotation and renew it yourself.",
-            ),
-            Self::TooManyHosts => {
-                (format!("its Secret has {NAMES_MAX} hosts already"), "Spread the hosts over several Secrets.")
-            }
-        };
-        (format!("Coracle orders no certificate for {host}: {cause}"), remedy)
-    }
-}
-
-/// The hosts for which Ingresses ask, each with its Secret.
+/// The hosts for which Ingresses and Gateways ask, each with its Secret.
 pub struct CertificateWishes<'a> {
     wishes: Vec<CertificateWish<'a>>,
     owners: &'a HostOwners,
-    find_secret: &'a dyn Fn(&ObjectKey) -> Option<Arc<Secret>>,
 }
 
 /// What follows from the wishes.
 #[derive(Default)]
 pub struct JudgedWishes<'a> {
     pub requests: CertificateRequests,
-    pub notices: Vec<(&'a Ingress, EventNotice)>,
+    /// The hosts of `requests.refused`.
+    pub refused_hosts: HashSet<String>,
+    pub notices: Vec<(CertificateUser<'a>, EventNotice)>,
 }
 
 impl<'a> CertificateWishes<'a> {
-    pub fn new(
-        ingresses: &'a [Arc<Ingress>],
-        owners: &'a HostOwners,
-        find_secret: &'a dyn Fn(&ObjectKey) -> Option<Arc<Secret>>,
-    ) -> Self {
-        let mut wishes = Vec::new();
-        if !ingresses.iter().any(|ingress| asks(ingress)) {
-            return Self { wishes, owners, find_secret };
+    pub fn new(inputs: &WishInputs<'a, '_>) -> Self {
+        let ingresses: Vec<_> =
+            inputs.ingresses.iter().filter(|ingress| CertificateUser::ingress(&ingress.metadata).asks()).collect();
+        let gateways: Vec<_> = inputs.gateways.iter().filter(|gateway| gateway.user.asks()).collect();
+        if ingresses.is_empty() && gateways.is_empty() {
+            return Self { wishes: Vec::new(), owners: inputs.owners };
         }
 
-        // By namespace and host, each Secret with whether somebody is going to fill it.
-        let mut named = HashMap::<_, Vec<_>>::new();
-        let mut of_cert_manager = HashSet::new();
-        for ingress in ingresses {
-            let (is_asking, is_left) = (asks(ingress), is_of_cert_manager(ingress));
-            for (host, secret) in find_tls_hosts(std::slice::from_ref(ingress)) {
-                let place = (ingress.metadata.namespace.clone(), host.clone());
-                named.entry(place).or_default().push((secret.clone(), is_asking || is_left));
-                if is_left {
-                    of_cert_manager.insert(secret);
-                } else if is_asking {
-                    wishes.push(CertificateWish { ingress, host, secret, is_named: true });
-                }
+        let named = inputs.named_secrets();
+        let mut wishes: Vec<_> = ingresses.into_iter().flat_map(|one| inputs.wishes_of_ingress(one, &named)).collect();
+        wishes.extend(gateways.into_iter().flat_map(|gateway| inputs.wishes_of_gateway(gateway)));
+
+        for wish in wishes.iter_mut().filter(|wish| inputs.has_cert_manager && !wish.host.is_empty()) {
+            // With a default issuer, cert-manager follows `tls-acme` too.
+            let is_filled = wish.stored.as_ref().is_some_and(|it| it.metadata.annotations.certificate_name.is_some());
+            if is_filled || wish.user.names_cert_manager() || named.of_cert_manager.contains(&wish.secret) {
+                wish.obstacle = Some(WishRefusal::LeftToCertManager);
             }
         }
-
-        for ingress in ingresses.iter().filter(|ingress| asks(ingress)) {
-            let namespace = &ingress.metadata.namespace;
-            for host in hosts_without_secret(ingress) {
-                // One for each host: the Ingresses of a host share it, and a bad host has no neighbours.
-                let secret = ObjectKey::new(namespace, &format!("acme-{host}"));
-                let names = [wildcard_of(&host), host.clone()].into_iter().filter(|name| covers(name, &host));
-                let mut others = names.filter_map(|name| named.get(&(namespace.clone(), name))).flatten();
-                let is_new = find_secret(&secret).is_none();
-                if !others.any(|(other, is_promised)| find_secret(other).is_some() || (*is_promised && is_new)) {
-                    wishes.push(CertificateWish { ingress, host, secret, is_named: false });
-                }
-            }
-        }
-
-        // With a default issuer, cert-manager follows `tls-acme` too.
-        let is_filled_by_it =
-            |key: &ObjectKey| find_secret(key).is_some_and(|found| found.metadata.annotations.is_of_cert_manager());
-        wishes.retain(|wish| !of_cert_manager.contains(&wish.secret) && !is_filled_by_it(&wish.secret));
-        Self { wishes, owners, find_secret }
+        Self { wishes, owners: inputs.owners }
     }
 
     /// The hosts whose Secret exists although no `spec.tls` names it.
     pub fn unnamed_secrets(&self) -> impl Iterator<Item = (String, ObjectKey)> {
-        let unnamed = self.wishes.iter().filter(|wish| !wish.is_named && self.find_bad_host(wish).is_none());
-        unnamed
-            .filter(|wish| (self.find_secret)(&wish.secret).is_some())
-            .map(|wish| (wish.host.clone(), wish.secret.clone()))
+        let unnamed = self.wishes.iter().filter(|wish| !wish.is_named && wish.stored.is_some());
+        unnamed.filter(|wish| self.find_bad_host(wish).is_none()).map(|wish| (wish.host.clone(), wish.secret.clone()))
     }
 
-    fn find_bad_host(&self, wish: &CertificateWish<'_>) -> Option<WishRefusal<'a>> {
+    fn find_bad_host(&self, wish: &CertificateWish<'_>) -> Option<WishRefusal> {
         let host = &wish.host;
-        match self.owners.namespace_of(host).or_else(|| self.owners.namespace_of(&wildcard_of(host))) {
+        match self.owners.namespace_serving(host) {
             _ if host.is_empty() => Some(WishRefusal::NoHost),
             _ if host.starts_with('*') => Some(WishRefusal::Wildcard),
+            _ if !is_dns1123_subdomain(host).is_empty() => Some(WishRefusal::InvalidHost),
             None => Some(WishRefusal::NoRule),
-            Some(owner) => (owner != wish.ingress.metadata.namespace).then_some(WishRefusal::OtherOwner(owner)),
+            Some(owner) if owner == wish.user.metadata.namespace => None,
+            Some(owner) => Some(match self.owners.find_reservation(host) {
+                Some(secret) => WishRefusal::Reserved(secret),
+                None => WishRefusal::OtherOwner(owner.to_owned()),
+            }),
         }
     }
 
-    /// `directory` is that of the CA, if ACME is on. `is_valid` tells whether a Secret has a good certificate for a host.
-    pub fn judge(&self, directory: Option<&str>, is_valid: impl Fn(&ObjectKey, &str) -> bool) -> JudgedWishes<'a> {
-        let mut judged = JudgedWishes::default();
+    /// `has_other_certificate` tells whether clients get a certificate for a host that Coracle has not fetched. A refusal
+    /// is no problem then, and neither if another object gets the host's certificate.
+    pub fn judge(&self, mode: AcmeMode<'_>, has_other_certificate: impl Fn(&str) -> bool) -> JudgedWishes<'a> {
         let mut wanted = BTreeMap::new();
-        for wish in &self.wishes {
-            let Err(refusal) = self.add(wish, directory, &mut wanted) else { continue };
-            let (message, remedy) = refusal.describe(wish);
-            judged.notices.push((wish.ingress, EventNotice::NoCertificate(format!("{message}. {remedy}"))));
+        let refusals: Vec<_> =
+            self.wishes.iter().filter_map(|wish| Some((wish, self.add(wish, mode, &mut wanted).err()?))).collect();
+        let wanted_hosts: HashSet<_> = wanted.values().flat_map(|request| request.hosts.keys()).collect();
 
-            // The certificate of a shared host is its owner's concern.
-            let is_harmless = matches!(refusal, WishRefusal::Off | WishRefusal::NoHost | WishRefusal::OtherOwner(_));
-            if !is_harmless && !is_valid(&wish.secret, &wish.host) {
-                let (namespace, ingress) =
-                    (wish.ingress.metadata.namespace.clone(), wish.ingress.metadata.name.clone());
-                judged.requests.refused.push(MissingCertificate {
-                    namespace,
-                    kind: AskerKind::Ingress,
-                    ingress,
-                    message,
-                    remedy: remedy.to_owned(),
-                });
+        let mut judged = JudgedWishes::default();
+        for (wish, refusal) in refusals {
+            let is_served = has_other_certificate(&wish.host);
+            if is_served && matches!(refusal, WishRefusal::LeftToCertManager) {
+                continue;
+            }
+
+            let (message, remedy) = (refusal.message(wish), refusal.remedy(wish));
+            judged.notices.push((wish.user, EventNotice::NoCertificate(format!("{message}. {remedy}"))));
+            let is_problem = matches!(mode, AcmeMode::On(_)) && refusal.is_problem(wish);
+            if is_problem && !is_served && !wanted_hosts.contains(&wish.host) {
+                let CertificateUser { kind, metadata } = wish.user;
+                let (namespace, ingress) = (metadata.namespace.clone(), metadata.name.clone());
+                judged.requests.refused.push(MissingCertificate { namespace, kind, ingress, message, remedy });
+                judged.refused_hosts.insert(wish.host.clone());
             }
         }
         judged.requests.wanted = wanted.into_values().collect();
@@ -225,17 +254,17 @@ impl<'a> CertificateWishes<'a> {
     fn add(
         &self,
         wish: &CertificateWish<'_>,
-        directory: Option<&str>,
+        mode: AcmeMode<'_>,
         wanted: &mut BTreeMap<ObjectKey, CertificateRequest>,
-    ) -> Result<(), WishRefusal<'a>> {
-        let directory = directory.ok_or(WishRefusal::Off)?;
+    ) -> Result<(), WishRefusal> {
+        wish.obstacle.clone().map_or(Ok(()), Err)?;
+        let directory = match mode {
+            AcmeMode::On(directory) => directory,
+            AcmeMode::Off => return Err(WishRefusal::Off),
+            AcmeMode::Rehearsal => return Err(WishRefusal::Rehearsal),
+        };
         self.find_bad_host(wish).map_or(Ok(()), Err)?;
-        let secret = (self.find_secret)(&wish.secret);
-        let contents = secret.as_deref().map(|secret| TlsContents {
-            mark: secret.metadata.annotations.acme_mark.as_deref(),
-            chain: &secret.data.certificate.0,
-            key: &secret.data.key.0,
-        });
+        let contents = wish.stored.as_deref().map(contents_of);
         if contents.is_some_and(|contents| !contents.is_own()) {
             return Err(WishRefusal::ForeignSecret);
         }
@@ -250,12 +279,20 @@ impl<'a> CertificateWishes<'a> {
             return Err(WishRefusal::TooManyHosts);
         }
 
-        let metadata = &wish.ingress.metadata;
-        let asker = AskingIngress { kind: AskerKind::Ingress, name: metadata.name.clone(), uid: metadata.uid.clone() };
+        let CertificateUser { kind, metadata } = wish.user;
+        let asker = AskingIngress { kind, name: metadata.name.clone(), uid: metadata.uid.clone() };
         let askers = request.hosts.entry(wish.host.clone()).or_default();
         if !askers.contains(&asker) {
             askers.push(asker);
         }
         Ok(())
+    }
+}
+
+pub fn contents_of(secret: &Secret) -> TlsContents<'_> {
+    TlsContents {
+        mark: secret.metadata.annotations.acme_mark.as_deref(),
+        chain: &secret.data.certificate.0,
+        key: &secret.data.key.0,
     }
 }

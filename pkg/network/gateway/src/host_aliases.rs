@@ -6,12 +6,14 @@ use std::sync::Arc;
 use gateway_proxy::annotation_reader::NGINX;
 use gateway_proxy::hosts::covers;
 use gateway_proxy::notices::{EventNotice, PendingNotices};
-use gateway_proxy::types::{Ingress, IngressRule};
+use gateway_proxy::owner::NamespaceList;
+use gateway_proxy::types::{Ingress, IngressRule, IngressTls};
 
+use crate::acme_annotations::CertificateUser;
 use crate::annotations::IngressSettings;
 use crate::budget::{RouteBudget, rules_size};
 use crate::class::OwnClasses;
-use crate::host_owners::HostOwners;
+use crate::host_owners::{HostClaim, HostOwners, shared_with};
 
 /// A host that only sends its clients to another.
 pub struct HostRedirect {
@@ -55,17 +57,21 @@ pub fn expand(
     let mut expansion = AliasExpansion { ingresses, users: &users, owners, budget, findings };
     for asker in askers {
         let settings = IngressSettings::read(&asker.metadata.annotations, classes.dialect(&asker).unwrap_or_default());
+        let trusted = shared_with(&asker.metadata);
         let hosts = || asker.spec.rules.iter().map(|rule| &rule.host).filter(|host| !host.is_empty());
         if let Some(host) = hosts().next() {
-            expansion.add_aliases(&asker, host, &settings.aliases);
+            expansion.add_aliases(&asker, host, &settings.aliases, &trusted);
         }
         for host in hosts().filter(|host| settings.redirects_www && !host.starts_with('*')) {
             let from = other_www_name(host);
-            if expansion.claim(&asker, &from) {
+            if expansion.claim(&asker, &from, &trusted) {
                 for place in &users[host][&asker.metadata.namespace] {
-                    share_certificate(&mut expansion.ingresses[*place], host, &[&from]);
+                    share_certificate_with_redirect(&mut expansion.ingresses[*place], host, &from);
                 }
                 redirects.push(HostRedirect { owner: asker.clone(), from, to: host.clone() });
+            } else if expansion.owners.is_guest(&from, &asker.metadata.namespace) {
+                let why = format!("from-to-www-redirect needs {from}, which belongs to another namespace");
+                expansion.findings.add(&asker, [EventNotice::Ignored(why)]);
             }
         }
     }
@@ -86,19 +92,21 @@ struct AliasExpansion<'a> {
 
 impl AliasExpansion<'_> {
     /// A name is free unless the same namespace or an older Ingress has it.
-    fn claim(&mut self, asker: &Ingress, name: &str) -> bool {
+    fn claim(&mut self, asker: &Ingress, name: &str, trusted: &[NamespaceList]) -> bool {
         let is_own = self.users.get(name).is_some_and(|users| users.contains_key(&asker.metadata.namespace));
-        !is_own && self.owners.claim(name, &asker.metadata)
+        let asks = CertificateUser::ingress(&asker.metadata).asks();
+        let claim = HostClaim { host: name, by: &asker.metadata, has_root: true, asks, trusted };
+        !is_own && self.owners.claim(claim)
     }
 
-    fn add_aliases(&mut self, asker: &Ingress, host: &str, aliases: &[String]) {
+    fn add_aliases(&mut self, asker: &Ingress, host: &str, aliases: &[String], trusted: &[NamespaceList]) {
         let own = &asker.metadata.namespace;
         let users = &self.users[host];
         if aliases.is_empty() || !self.charge(asker, host, own, aliases.len()) {
             return;
         }
 
-        let (free, taken): (Vec<_>, Vec<_>) = aliases.iter().partition(|alias| self.claim(asker, alias));
+        let (free, taken): (Vec<_>, Vec<_>) = aliases.iter().partition(|alias| self.claim(asker, alias, trusted));
         let of_others = taken.iter().filter(|alias| asker.spec.rules.iter().all(|rule| rule.host != ***alias));
         let notices =
             of_others.map(|alias| EventNotice::Ignored(format!("the alias {alias} is a host of another Ingress")));
@@ -138,6 +146,18 @@ fn copy_rules(ingress: &mut Arc<Ingress>, host: &str, aliases: &[&String]) {
     }
     Arc::make_mut(ingress).spec.rules.extend(copies);
     share_certificate(ingress, host, aliases);
+}
+
+/// An entry of `spec.tls` without hosts stands for those of the rules, and a redirect has no rule.
+fn share_certificate_with_redirect(ingress: &mut Arc<Ingress>, host: &str, from: &String) {
+    share_certificate(ingress, host, &[from]);
+
+    let entries = &ingress.spec.tls;
+    let is_listed = entries.iter().any(|tls| tls.hosts.contains(from));
+    if let Some(for_all) = entries.iter().find(|tls| tls.hosts.is_empty() && !is_listed) {
+        let entry = IngressTls { hosts: vec![from.clone()], secret_name: for_all.secret_name.clone() };
+        Arc::make_mut(ingress).spec.tls.push(entry);
+    }
 }
 
 fn share_certificate(ingress: &mut Arc<Ingress>, host: &str, aliases: &[&String]) {

@@ -147,7 +147,7 @@ fn snippet_routes(paths: &mut PathRoutes<'_>) -> ByHost<IngressRoute> {
             path: "".into(),
         };
         for host in ingress.spec.rules.iter().map(|rule| &rule.host) {
-            if served.owners.namespace_of(host).is_none_or(|owner| owner == ingress.metadata.namespace) {
+            if !served.owners.is_guest(host, &ingress.metadata.namespace) {
                 routes.entry(host, || route.clone());
             }
         }
@@ -169,7 +169,9 @@ fn report_taken_paths(
         let path = claim.location().text;
         let start = literal_start(&path);
         let is_own = |route: &IngressRoute| route.owner.namespace == claim.ingress.metadata.namespace;
-        let Some((_, other)) = hosts.find(claim.host, start).filter(|(_, route)| !is_own(route)) else { continue };
+        let Some((_, other)) = hosts.find(claim.host, start, |_| true).filter(|(_, route)| !is_own(route)) else {
+            continue;
+        };
         if hosts.candidates(claim.host, start).any(|(_, route)| is_own(route)) {
             let RouteOwner { namespace, name, .. } = &*other.owner;
             let why = format!(
@@ -285,7 +287,7 @@ impl HostFacts {
             for host in self.wishes.get(&owner).into_iter().flatten() {
                 let mut protectors = self.protectors.get(host).into_iter().flatten();
                 let obstacle = match self.roots.get(host) {
-                    _ if paths.served.owners.namespace_of(host).is_some_and(|other| other != owner.namespace) => {
+                    _ if paths.served.owners.is_guest(host, &owner.namespace) => {
                         "the host belongs to another namespace"
                     }
                     _ if protectors.any(|(other, is_by_address)| *other != owner || !is_by_address) => {

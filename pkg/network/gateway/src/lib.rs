@@ -10,9 +10,12 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod acme_annotations;
 mod annotations;
 mod backends;
 mod budget;
+mod certificate_review;
+mod certificate_sources;
 mod certificate_wishes;
 mod challenge_answers;
 mod changes;
@@ -34,6 +37,7 @@ mod own_service;
 mod path_routes;
 mod removed_controllers;
 pub mod review;
+mod served_certificates;
 mod service_settings;
 mod service_state;
 mod sources;
@@ -64,6 +68,7 @@ pub use crate::annotations::{AnnotationProblem, check_annotations};
 pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
 pub use crate::own_service::{ABSENCE_LABEL, gateway_nodes};
+pub use crate::served_certificates::CertificateFault;
 pub use crate::service_state::{PortState, unserved_ingresses};
 use crate::sync::{IngressPorts, RouteController};
 pub use gateway_proxy::ranges::parse_range;
@@ -105,6 +110,10 @@ pub struct Config {
     pub ports: watch::Sender<Vec<PortState>>,
     /// `None` if the cluster fetches no certificates.
     pub acme: Option<AcmeLink>,
+    /// Whether `acme` is missing because the cluster is a rehearsal.
+    pub is_rehearsal: bool,
+    /// Is told what is wrong with the certificates that clients get.
+    pub certificate_faults: watch::Sender<Vec<CertificateFault>>,
 }
 
 /// The gateway's side of fetching certificates.
@@ -112,7 +121,7 @@ pub struct Config {
 pub struct AcmeLink {
     /// The URL of the CA's directory.
     pub directory: String,
-    /// Is told the certificates that Ingresses want.
+    /// Is told the certificates that Ingresses and Gateways want.
     pub requests: watch::Sender<Arc<CertificateRequests>>,
 }
 
@@ -179,7 +188,7 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     let outcome = shutdown.race(serving).await;
     config.has_routes.send_replace(false);
     config.ports.send_replace(Vec::new());
-    sync.request_certificates(CertificateRequests::default());
+    sync.publish_certificates(CertificateRequests::default(), Vec::new());
     let sites = sync.open_sites();
     if config.has_detour && !sites.is_empty() {
         let needs_addresses = sync.has_address_lists || !config.trusted_proxies.is_empty();

@@ -16,6 +16,7 @@ use gateway_proxy::backend::{
 use gateway_proxy::notices::{EventNotice, PendingNotices};
 use gateway_proxy::types::{Ingress, PortReference, Secret, Service};
 
+use crate::certificate_sources::CertificateSources;
 use crate::changes::{PendingChanges, on_change};
 use crate::destinations::{Destinations, HOST_PORTS_UNKNOWN, ReferenceUse};
 use crate::gateway_api::{PortUse, UsedPorts};
@@ -40,6 +41,7 @@ pub struct IngressSources {
     pub destinations: Arc<Destinations>,
     pub secrets: Store<Secret>,
     pub traefik_config: TraefikConfigSource,
+    pub certificates: CertificateSources,
     _handlers: (Handler<Service>, Handler<EndpointSlice>, Handler<Secret>),
 }
 
@@ -53,7 +55,10 @@ impl IngressSources {
         let nodes = informers.get::<Node>(WatchScope::all());
         let isolation = PodIsolation::new(informers, pending);
         let mut traefik_config = TraefikConfigSource::new(informers, pending);
-        let protections = async { tokio::join!(traefik_config.arrival(), isolation.synced(), nodes.synced()) };
+        let mut certificates = CertificateSources::new(config, pending);
+        let protections = async {
+            tokio::join!(traefik_config.arrival(), certificates.arrival(), isolation.synced(), nodes.synced())
+        };
         let protections = tokio::time::timeout(PROTECTIONS_WAIT, protections);
         let _ = tokio::join!(services.synced(), slices.synced(), secrets.synced(), servers.synced(), protections);
 
@@ -109,8 +114,19 @@ impl IngressSources {
             cluster_domain,
             secrets: secrets.store(),
             traefik_config,
+            certificates,
             destinations,
             _handlers: handlers,
+        }
+    }
+
+    /// Waits for objects that were not known at the start.
+    pub async fn late_arrival(&mut self) {
+        let (has_values, has_certificates) = (self.traefik_config.is_known(), self.certificates.is_known());
+        tokio::select! {
+            () = self.traefik_config.arrival(), if !has_values => {}
+            () = self.certificates.arrival(), if !has_certificates => {}
+            else => std::future::pending().await,
         }
     }
 

@@ -1,16 +1,18 @@
 //! Keeps the routes, endpoints, certificates and ports equal to the cluster's objects.
 
+mod certificates;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use acme::CertificateRequests;
 use client::{Handler, Informer, ObjectChange, ObjectKey, WatchScope};
 use component_helpers::ingress_classes::{AbsentController, IngressClass};
 use gateway_proxy::backend::{Backend, BackendPort};
 use gateway_proxy::certificates::{SecretCache, ServerNames};
 use gateway_proxy::guard::SourceRanges;
 use gateway_proxy::notices::{EventNotice, NoticeRecorder, PendingNotices};
+use gateway_proxy::owner::ChallengeRights;
 use gateway_proxy::ports::ListeningPorts;
 use gateway_proxy::proxy::Proxy;
 use gateway_proxy::routes::{PortRoutes, Routes};
@@ -23,6 +25,7 @@ use tokio::sync::watch;
 use crate::Config;
 use crate::backends::Backends;
 use crate::budget::{RouteBudget, ingress_size};
+use crate::certificate_review::ReviewedCertificates;
 use crate::changes::{PendingChanges, on_change};
 use crate::class::{OwnClasses, find_missing_class};
 use crate::compile::sort_by_age;
@@ -30,8 +33,6 @@ use crate::default_certificate;
 use crate::destinations::ReferenceUse;
 use crate::gateway_api::{self, GatewayApi, GatewayApiSnapshot, GatewayPlan, GatewayPlanInputs, Patches, PortUse};
 use crate::host_aliases;
-use crate::host_owners::HostOwners;
-use crate::ingress_certificates;
 use crate::ingress_routes::IngressRoutes;
 use crate::ingress_rules::CompiledAnnotationCache;
 use crate::path_routes::ServedIngresses;
@@ -140,7 +141,7 @@ impl RouteController {
                 () = self.pending.changed() => {}
                 () = self.gateway_api.grown() => self.pending.add(|changes| changes.routes = true),
                 () = self.certificates.validity_changed() => self.pending.add(|changes| changes.routes = true),
-                () = late_values(&mut self.sources) => self.pending.add(|changes| changes.routes = true),
+                () = late_sources(&mut self.sources) => self.pending.add(|changes| changes.routes = true),
                 () = self.notices.repeat() => {}
                 () = self.ports.retry() => self.pending.add(|changes| changes.routes = true),
             }
@@ -195,10 +196,7 @@ impl RouteController {
         let values = self.traefik_values(&own, &mut findings);
         let mut budget = RouteBudget::default();
         let left_out = take_too_large(&mut ingresses, &mut budget, &mut findings);
-        let mut owners = HostOwners::new(&ingresses);
-        for (host, route) in snapshot.iter().flat_map(GatewayApiSnapshot::accepted_hosts) {
-            owners.claim(host, route);
-        }
+        let mut owners = self.find_owners(&ingresses, snapshot.as_ref());
         let redirects = host_aliases::expand(&mut ingresses, &own, &mut owners, &mut budget, &mut findings);
         let ranges = SourceRanges { allowed: Some(values.source_ranges.clone()), denied: Vec::new() };
         let served = ServedIngresses {
@@ -210,7 +208,10 @@ impl RouteController {
             traefik_closure: values.closure.as_deref(),
             traefik_ranges: (!values.source_ranges.is_empty()).then(|| Arc::new(ranges)),
         };
-        let requests = self.add_ingresses(&served, &mut routes, &mut sites, &mut findings);
+        let gateways = snapshot.as_ref().map(GatewayApiSnapshot::https_listeners).unwrap_or_default();
+        let wishes = self.find_wishes(&served, &gateways);
+        self.add_ingress_routes(&served, &mut routes, &mut findings);
+        self.add_ingress_sites(&served, &wishes, &mut sites);
         for ingress in &others {
             findings.add(ingress, find_missing_class(ingress, &classes).map(EventNotice::NotServed));
         }
@@ -219,6 +220,13 @@ impl RouteController {
             plan.add_routes(&mut routes, &mut findings);
             plan.add_sites(&mut sites, &owners);
         }
+        let tls_hosts = self.find_tls_hosts(&served, plan.as_ref(), &routes);
+        let reviewed = self.review_certificates(&served, &gateways, &wishes, &tls_hosts, &sites, &mut findings);
+        if let Some(plan) = &plan {
+            plan.report_challenges(&reviewed.challenge_rights, &mut findings);
+            self.add_challenge_sites(plan, &reviewed, &mut sites);
+        }
+        let ReviewedCertificates { requests, faults, challenge_rights } = reviewed;
         self.backends.end();
         self.follow_host_ports(&ingresses).await;
         if let Some(sources) = &self.sources {
@@ -226,7 +234,7 @@ impl RouteController {
         }
         self.notices.set(findings);
         tracing::debug!(ingresses = ingresses.len(), services = self.backends.len(), "replaced the routes");
-        self.set_routes(routes, values);
+        self.set_routes(routes, challenge_rights, values);
         let shared: Vec<_> = sites.keys().filter(|site| site.own.is_none()).map(|site| site.port).collect();
         if self.shared_ports.borrow().as_ref() != Some(&shared) {
             self.shared_ports.send_replace(Some(shared));
@@ -234,7 +242,7 @@ impl RouteController {
         self.ports.set(sites).await?;
         let IngressPorts { http, https } = self.ingress_ports;
         self.config.ports.send_replace(port_states(&self.ports, &ingresses, !requests.wanted.is_empty(), http, https));
-        self.request_certificates(requests);
+        self.publish_certificates(requests, faults);
         if let (Some(snapshot), Some(plan)) = (&snapshot, &plan) {
             self.gateway_api.publish(snapshot, plan, self.ports.failed());
         }
@@ -289,7 +297,12 @@ impl RouteController {
         values
     }
 
-    fn set_routes(&mut self, sites: HashMap<ListenerAddress, PortRoutes>, values: TraefikValues) {
+    fn set_routes(
+        &mut self,
+        sites: HashMap<ListenerAddress, PortRoutes>,
+        challenge_rights: ChallengeRights,
+        values: TraefikValues,
+    ) {
         let trusted_proxies = (!values.trusted_proxies.is_empty()).then(|| {
             let mut all = self.proxy.trusted_proxies.clone();
             all.by_headers.extend(values.trusted_proxies);
@@ -298,42 +311,28 @@ impl RouteController {
         self.has_address_lists |= trusted_proxies.is_some();
         let redirecting_port =
             (self.config.redirects_to_https || values.redirects_to_https).then_some(self.ingress_ports.http);
-        self.proxy.set_routes(Routes { sites, redirecting_port, trusted_proxies, is_partial: self.is_partial });
+        self.proxy.set_routes(Routes {
+            sites,
+            challenge_rights,
+            redirecting_port,
+            trusted_proxies,
+            is_partial: self.is_partial,
+        });
     }
 
-    fn add_ingresses(
+    fn add_ingress_routes(
         &mut self,
         served: &ServedIngresses<'_>,
         routes: &mut HashMap<ListenerAddress, PortRoutes>,
-        sites: &mut BTreeMap<ListenerAddress, Option<ServerNames>>,
         findings: &mut PendingNotices,
-    ) -> CertificateRequests {
+    ) {
         self.has_address_lists = false;
-        let ingresses = served.all;
-        let Some(sources) = self.sources.as_ref().filter(|_| !ingresses.is_empty()) else {
-            return CertificateRequests::default();
-        };
+        let Some(sources) = self.sources.as_ref().filter(|_| !served.all.is_empty()) else { return };
         let IngressPorts { http, https } = self.ingress_ports;
         let [http, https] = [http, https].map(ListenerAddress::shared);
         let built = IngressRoutes::new(served, sources, &mut self.backends, &mut self.prepared, findings);
         self.has_address_lists = built.has_address_lists;
         routes.extend([(http, built.http), (https, built.https)]);
-
-        let directory = self.config.acme.as_ref().map(|acme| acme.directory.as_str());
-        let fallback = self.self_signed.clone();
-        let (mut names, requests) =
-            ingress_certificates::find(served, &sources.secrets, &mut self.certificates, fallback, directory, findings);
-        // A Gateway may have the right certificate.
-        names.fallback.take_if(|_| self.is_partial);
-        sites.extend([(http, None), (https, Some(names))]);
-        // The unread route of a Gateway may own a host.
-        if self.is_partial { CertificateRequests::default() } else { requests }
-    }
-
-    pub fn request_certificates(&self, requests: CertificateRequests) {
-        if let Some(acme) = self.config.acme.as_ref().filter(|acme| **acme.requests.borrow() != requests) {
-            acme.requests.send_replace(Arc::new(requests));
-        }
     }
 
     /// Plans the Gateways beside the Ingresses, which have `sites`.
@@ -371,11 +370,10 @@ impl RouteController {
     }
 }
 
-/// Waits for the values of Traefik, if they were not known at the start.
-async fn late_values(sources: &mut Option<IngressSources>) {
+async fn late_sources(sources: &mut Option<IngressSources>) {
     match sources {
-        Some(sources) if !sources.traefik_config.is_known() => sources.traefik_config.arrival().await,
-        _ => std::future::pending().await,
+        Some(sources) => sources.late_arrival().await,
+        None => std::future::pending().await,
     }
 }
 

@@ -24,6 +24,7 @@ pub struct ServerFindings {
     pub gateway: Vec<SocketAddr>,
     pub lacks_gateway: bool,
     pub certificate_requests: acme::CertificateRequests,
+    pub certificate_faults: Vec<gateway::CertificateFault>,
     pub keys: ServerReport,
     pub problems: Vec<Problem>,
 }

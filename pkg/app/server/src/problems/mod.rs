@@ -120,6 +120,7 @@ impl ServerProblems {
             time: Timestamp::now().as_second(),
             api: (!options.disable_apiserver).then_some(api),
             certificate_requests: (**self.context.certificate_requests.borrow()).clone(),
+            certificate_faults: self.context.certificate_faults.borrow().clone(),
             keys: self.rotations.own_report(),
             problems,
             ..ServerFindings::default()
@@ -159,6 +160,9 @@ impl ServerProblems {
             }
 
             let answers = servers.iter().filter_map(|it| it.findings.as_ref().ok());
+            if let Some(own) = answers.clone().find(|own| !own.certificate_faults.is_empty()) {
+                problems.extend(ingress_certificates::of_served(admin, &own.certificate_faults).await);
+            }
             let requests = answers.map(|own| &own.certificate_requests).find(|requests| !requests.is_empty());
             if let Some(requests) = requests {
                 let options = self.context.current_options();

@@ -3,21 +3,11 @@
 use serde_json::{Value, from_value, json};
 
 use super::*;
-use crate::tests::conformance::short_form;
+use crate::host_owners::CertificateHolders;
+use crate::tests::conformance::certificates::list_wanted;
+use crate::tests::conformance::short_form::ingresses_by_age as ingresses;
 
 const CA: &str = "https://ca.example/directory";
-
-/// `ACME` and `RESOLVER` stand for the annotations. An earlier line is an older Ingress.
-fn ingresses(lines: &str) -> Vec<Arc<Ingress>> {
-    let lines =
-        lines.replace("ACME", "kubernetes.io/tls-acme=true").replace("RESOLVER", "t/router.tls.certResolver=le");
-    let read = |(age, line): (usize, &str)| {
-        let mut ingress = short_form::ingress(line);
-        ingress["metadata"]["creationTimestamp"] = age.to_string().into();
-        Arc::new(from_value(ingress).unwrap())
-    };
-    lines.split("; ").enumerate().map(read).collect()
-}
 
 /// The Secrets `bought`, `issued` of cert-manager, and `own` and `acme-served` of Coracle exist.
 fn find_secret(key: &ObjectKey) -> Option<Arc<Secret>> {
@@ -32,21 +22,30 @@ fn find_secret(key: &ObjectKey) -> Option<Arc<Secret>> {
     Some(Arc::new(from_value(json!({"metadata": {"annotations": annotations}})).unwrap()))
 }
 
+/// The cluster has cert-manager.
+fn wishes<'a>(ingresses: &'a [Arc<Ingress>], owners: &'a HostOwners) -> CertificateWishes<'a> {
+    CertificateWishes::new(&WishInputs {
+        ingresses,
+        redirects: &[],
+        gateways: &[],
+        owners,
+        has_cert_manager: true,
+        find_secret: &find_secret,
+    })
+}
+
 /// The wanted Secrets with their hosts, and the texts of the Events.
-fn judge(ingresses: &[Arc<Ingress>], directory: Option<&str>) -> (String, String) {
-    let owners = HostOwners::new(ingresses);
-    let judged = CertificateWishes::new(ingresses, &owners, &find_secret).judge(directory, |_, _| false);
-    let wanted = judged.requests.wanted.iter().map(|request| {
-        format!("{}/{}={}", request.namespace, request.secret, Vec::from_iter(request.hosts.keys().cloned()).join(","))
-    });
-    (Vec::from_iter(wanted).join(" "), judged.notices.iter().map(|(_, notice)| notice.describe().1).collect())
+fn judge(ingresses: &[Arc<Ingress>], mode: AcmeMode<'_>) -> (String, String) {
+    let owners = HostOwners::new(ingresses, CertificateHolders::new());
+    let judged = wishes(ingresses, &owners).judge(mode, |_| false);
+    (list_wanted(&judged.requests), judged.notices.iter().map(|(_, notice)| notice.describe().1).collect())
 }
 
 #[test]
 fn a_value_that_is_no_boolean_gets_an_event() {
     let has_event = |value| {
         let all = ingresses(&format!("n/x nginx Prefix:a/ one tls kubernetes.io/tls-acme={value}"));
-        find_unreadable_wish(&all[0]).is_some()
+        CertificateUser::ingress(&all[0].metadata).find_unreadable_wish().is_some()
     };
     assert_eq!(["yes", "True", "false"].map(has_event), [true, false, false]);
 }
@@ -64,15 +63,15 @@ fn a_namespace_gets_certificates_for_its_own_hosts_and_secrets() {
         ("n/x nginx Prefix:a/ one tls ACME; n/y nginx Prefix:b/ one tls ACME", "n/tls=a,b", ""),
         ("n/x traefik Prefix:a.b/ one RESOLVER; n/y traefik Prefix:*.b/ one bought", "", ""),
         ("n/x nginx Prefix:a/ one bought ACME", "", "somebody else has written the Secret bought"),
-        ("n/x nginx Prefix:a/ one issued ACME", "", ""),
-        ("n/x nginx Prefix:a/ one tls ACME cert-manager.io/cluster-issuer=le", "", ""),
-        ("n/x nginx Prefix:a/ one tls ACME; n/y nginx Prefix:b/ one tls cert-manager.io/issuer=le", "", ""),
+        ("n/x nginx Prefix:a/ one issued ACME", "", "leaves the host to cert-manager"),
+        ("n/x nginx Prefix:a/ one tls ACME cert-manager.io/cluster-issuer=le", "", "leaves the host to cert-manager"),
+        ("n/x nginx Prefix:a/ one tls ACME; n/y nginx Prefix:b/ one tls cert-manager.io/issuer=le", "", "cert-manager"),
         ("n/x nginx Prefix:*.a/ one tls ACME", "", "cert-manager"),
         ("n/x traefik Prefix:*.a/ one RESOLVER", "", "cert-manager"),
         ("n/x traefik Prefix:/ one RESOLVER", "", "without a host"),
         ("n/x nginx Prefix:a/ one; m/y nginx Prefix:a/b one tls ACME", "", "belongs to the namespace n"),
     ] {
-        let (found, events) = judge(&ingresses(lines), Some(CA));
+        let (found, events) = judge(&ingresses(lines), AcmeMode::On(CA));
         assert_eq!(found, wanted, "{lines}");
         assert!(events.contains(event) && events.is_empty() == event.is_empty(), "{lines}: {events}");
     }
@@ -87,7 +86,7 @@ fn a_host_in_spec_tls_needs_a_rule_of_the_same_namespace() {
     ] {
         let mut all = ingresses(lines);
         Arc::make_mut(&mut all[0]).spec.tls[0].hosts = vec!["a.b".to_owned()];
-        assert_eq!(judge(&all, Some(CA)).0, wanted, "{lines}");
+        assert_eq!(judge(&all, AcmeMode::On(CA)).0, wanted, "{lines}");
     }
 }
 
@@ -95,16 +94,18 @@ fn a_host_in_spec_tls_needs_a_rule_of_the_same_namespace() {
 fn spec_tls_may_lack_the_name_of_the_secret() {
     let mut all = ingresses("n/x traefik Prefix:a/ one tls RESOLVER");
     Arc::make_mut(&mut all[0]).spec.tls[0].secret_name.clear();
-    assert_eq!(judge(&all, Some(CA)), ("n/acme-a=a".to_owned(), String::new()));
+    assert_eq!(judge(&all, AcmeMode::On(CA)), ("n/acme-a=a".to_owned(), String::new()));
 }
 
 #[test]
 fn without_the_setting_an_event_names_it_and_fetched_certificates_are_served() {
     let all = ingresses("n/x traefik Prefix:served/ one RESOLVER; m/y traefik Prefix:served/b one RESOLVER");
-    let (wanted, events) = judge(&all, None);
+    let (wanted, events) = judge(&all, AcmeMode::Off);
     assert!(wanted.is_empty() && events.contains("acme-email"), "{events}");
+    let (wanted, events) = judge(&all, AcmeMode::Rehearsal);
+    assert!(wanted.is_empty() && events.contains("A rehearsal orders no"), "{events}");
 
-    let owners = HostOwners::new(&all);
-    let served = Vec::from_iter(CertificateWishes::new(&all, &owners, &find_secret).unnamed_secrets());
+    let owners = HostOwners::new(&all, CertificateHolders::new());
+    let served = Vec::from_iter(wishes(&all, &owners).unnamed_secrets());
     assert_eq!(served, [("served".to_owned(), ObjectKey::new("n", "acme-served"))]);
 }

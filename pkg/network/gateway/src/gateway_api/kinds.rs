@@ -8,7 +8,6 @@ use std::sync::Arc;
 use client::{Cached, Handler, Informer, Informers, ListWatchSource, WatchScope};
 use component_helpers::crds::CustomResourceDefinition;
 use component_helpers::gateways::{CONTROLLER, GROUP, GatewayClass};
-use component_helpers::meta::DetailedMeta;
 
 use super::route_types::{Route, RouteKind};
 use super::types::{Gateway, ReferenceGrant};
@@ -124,15 +123,6 @@ pub struct GatewayApiSnapshot {
 }
 
 impl GatewayApiSnapshot {
-    /// The hosts of the routes that this controller has accepted.
-    pub fn accepted_hosts(&self) -> impl Iterator<Item = (&String, &DetailedMeta)> {
-        let accepted = self.routes.iter().filter(|(_, route)| {
-            let own = route.status.parents.iter().filter(|parent| parent.controller_name == CONTROLLER);
-            own.flat_map(|parent| &parent.conditions).any(|one| one.kind == "Accepted" && one.status == "True")
-        });
-        accepted.flat_map(|(_, route)| route.spec.hostnames.iter().map(|host| (host, &route.metadata)))
-    }
-
     /// Whether there is a Gateway whose class belongs to this controller.
     pub fn has_own_gateways(&self) -> bool {
         let is_own = |name: &str| {

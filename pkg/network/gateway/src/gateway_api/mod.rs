@@ -11,6 +11,7 @@ mod addresses;
 mod attach;
 mod class;
 mod conditions;
+mod hosts;
 mod kinds;
 mod listeners;
 mod matches;

@@ -8,7 +8,7 @@ use component_helpers::gateways::CONTROLLER;
 use gateway_proxy::certificates::ServerNames;
 use gateway_proxy::hosts::ByHost;
 use gateway_proxy::notices::{EventNotice, PendingNotices};
-use gateway_proxy::owner::RouteOwner;
+use gateway_proxy::owner::{ChallengeRights, RouteOwner};
 use gateway_proxy::routes::{ListenerTable, PortRoutes};
 use gateway_proxy::rule::{self, Rule};
 use gateway_proxy::site::ListenerAddress;
@@ -26,6 +26,8 @@ use super::types::Gateway;
 use crate::budget::RouteBudget;
 use crate::compile::PROBES_MAX;
 use crate::host_owners::HostOwners;
+
+const API_VERSION: &str = "gateway.networking.k8s.io/v1";
 
 /// What the plan depends on besides the objects of the API.
 pub struct GatewayPlanInputs<'a> {
@@ -53,7 +55,7 @@ pub struct GatewayPlan<'a> {
     pub gateways: OwnGateways<'a>,
     /// The oldest first.
     pub routes: Vec<PlannedRoute<'a>>,
-    attachments: RouteAttachments,
+    pub(super) attachments: RouteAttachments,
 }
 
 impl<'a> GatewayPlan<'a> {
@@ -131,14 +133,29 @@ impl<'a> GatewayPlan<'a> {
         }
     }
 
-    /// Adds the sites that are needed, with the certificates of those for HTTPS. A listener does not replace the certificate
-    /// of another namespace's older Ingress.
+    /// Tells the routes that have the path of a host's challenges, but may not answer them.
+    pub fn report_challenges(&self, rights: &ChallengeRights, findings: &mut PendingNotices) {
+        for ((_, _, listener_host), indices) in &self.attachments.routes {
+            for planned in indices.iter().map(|index| &self.routes[*index]) {
+                let namespace = &planned.route.metadata.namespace;
+                let refusals = planned.entries(listener_host).take(PROBES_MAX).filter_map(|(host, _, wanted)| {
+                    rights.find_refusal(if host.is_empty() { listener_host } else { host }, &wanted.path, namespace)
+                });
+                findings.add_for(API_VERSION, planned.kind.name(), &planned.route.metadata, refusals);
+            }
+        }
+    }
+
+    /// Adds the sites that are needed, with the certificates of those for HTTPS. The listener of a host's guest replaces
+    /// neither the certificate of an Ingress, nor that of the owner's listener.
     pub fn add_sites(&self, sites: &mut BTreeMap<ListenerAddress, Option<ServerNames>>, owners: &HostOwners) {
-        for (site, gateway, listener) in self.served_listeners() {
+        let mut listeners: Vec<_> = self.served_listeners().collect();
+        listeners.sort_by_key(|(_, gateway, one)| owners.is_guest(&one.spec.hostname, &gateway.metadata.namespace));
+        for (site, gateway, listener) in listeners {
             let host = &listener.spec.hostname;
             let names = sites.entry(site).or_insert_with(|| listener.is_tls.then(ServerNames::default));
             if let (Some(names), Some(certificate)) = (names, listener.certificates.first())
-                && !(owners.is_newcomer(host, &gateway.metadata)
+                && !(owners.is_guest(host, &gateway.metadata.namespace)
                     && names.ingresses.find(host).any(|(rank, _)| rank > 0))
             {
                 names.listeners.entry(host, || certificate.clone());
@@ -196,12 +213,7 @@ impl PlannedRoute<'_> {
                  share their ports",
                 wanted.path
             );
-            findings.add_for(
-                "gateway.networking.k8s.io/v1",
-                self.kind.name(),
-                &self.route.metadata,
-                [EventNotice::Taken(why)],
-            );
+            findings.add_for(API_VERSION, self.kind.name(), &self.route.metadata, [EventNotice::Taken(why)]);
         }
     }
 }
@@ -222,7 +234,7 @@ fn count_listeners(route: &Route, gateways: &OwnGateways<'_>) -> usize {
 }
 
 /// The Gateways whose class belongs to this controller, the oldest first.
-fn own_gateways(snapshot: &GatewayApiSnapshot) -> Vec<&Gateway> {
+pub(super) fn own_gateways(snapshot: &GatewayApiSnapshot) -> Vec<&Gateway> {
     let classes = snapshot.classes.iter().filter(|class| class.spec.controller_name == CONTROLLER);
     let accepted: HashSet<_> =
         classes.filter(|class| class.spec.parameters_ref.is_none()).map(|class| class.metadata.name.as_str()).collect();

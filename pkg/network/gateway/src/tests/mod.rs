@@ -46,6 +46,8 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
         redirects_to_https: false,
         default_certificate: None,
         acme: None,
+        is_rehearsal: false,
+        certificate_faults: tokio::sync::watch::Sender::default(),
         peers: Peers::default(),
         has_detour: false,
         ports: tokio::sync::watch::Sender::default(),

@@ -1,6 +1,7 @@
 //! Three servers fetch the certificates of Ingresses from a CA on the switch. No scenario may leave `acme-directory` at its
 //! default.
 
+pub mod owners;
 pub mod pebble;
 mod renewal;
 
@@ -117,7 +118,7 @@ pub fn renewed() -> anyhow::Result<()> {
         let k = hosts[0].kubectl()?;
         k.apply(WEB)?;
         k.run("rollout status daemonset/web --timeout=200s")?;
-        for name in ["web", "good", "traefik", "bought", "managed"] {
+        for name in ["web", "good", "traefik", "bought"] {
             pebble.point(&format!("{name}.example"), &hosts[0])?;
         }
 
@@ -193,9 +194,6 @@ fn like_traefik(k: &Kubectl, hosts: &[Host], pebble: &Pebble) -> anyhow::Result<
 fn refused(k: &Kubectl, witness: &Host) -> anyhow::Result<String> {
     let version = k.run("create secret generic bought --from-literal=a=b -o jsonpath={.metadata.resourceVersion}")?;
     apply(k, &ingress("bought", &["bought.example"]))?;
-    let mut managed = ingress("managed", &["managed.example"]);
-    managed["metadata"]["annotations"]["cert-manager.io/cluster-issuer"] = "le".into();
-    apply(k, &managed)?;
     apply(k, &ingress("wild", &["*.wild.example"]))?;
     let mut guest = ingress("guest", &["web.example"]);
     guest["metadata"]["namespace"] = "team".into();
@@ -211,8 +209,8 @@ fn refused(k: &Kubectl, witness: &Host) -> anyhow::Result<String> {
 
 fn left_alone(k: &Kubectl, pebble: &Pebble, bought: &str) -> anyhow::Result<()> {
     ensure!(k.run("get secret bought -o jsonpath={.metadata.resourceVersion}")? == bought, "the Secret was written");
-    ["secret managed", "secret wild", "-n team secret guest"].into_iter().try_for_each(|secret| k.lacks(secret))?;
-    ensure!(pebble.validations("bought.example")? + pebble.validations("managed.example")? == 0);
+    ["secret wild", "-n team secret guest"].into_iter().try_for_each(|secret| k.lacks(secret))?;
+    ensure!(pebble.validations("bought.example")? == 0);
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod annotations;
+pub mod certificates;
 mod filters;
 mod gateways;
 mod grpc;

@@ -1,6 +1,9 @@
 //! Ingresses in one line each, so that a table of cases stays short.
 
+use std::sync::Arc;
+
 use gateway_proxy::annotation_reader::{NGINX, TRAEFIK};
+use gateway_proxy::types::Ingress;
 use serde_json::{Value, json};
 
 /// Reads `[NAMESPACE/]NAME CLASS TYPE:HOST/PATH SERVICE[:PORT]`, then `tls`, `n/ANNOTATION=VALUE` for ingress-nginx, and
@@ -39,4 +42,16 @@ pub fn ingress(line: &str) -> Value {
         ingress["metadata"]["name"] = name.into();
     }
     ingress
+}
+
+/// Reads Ingresses between `; `, the oldest first. `ACME` and `RESOLVER` stand for the annotations that ask for certificates.
+pub fn ingresses_by_age(lines: &str) -> Vec<Arc<Ingress>> {
+    let lines =
+        lines.replace("ACME", "kubernetes.io/tls-acme=true").replace("RESOLVER", "t/router.tls.certResolver=le");
+    let read = |(age, line): (usize, &str)| {
+        let mut object = ingress(line);
+        object["metadata"]["creationTimestamp"] = age.to_string().into();
+        Arc::new(serde_json::from_value(object).unwrap())
+    };
+    lines.split("; ").enumerate().map(read).collect()
 }

@@ -38,6 +38,11 @@ async fn a_namespace_keeps_its_routes_and_protections() {
 }
 
 #[tokio::test]
+async fn the_owner_of_a_host_gets_its_certificate_and_the_status_judges_it() {
+    play(include_str!("stories/certificates.txt")).await;
+}
+
+#[tokio::test]
 async fn a_reference_passes_no_indirect_protection() {
     play(include_str!("stories/destinations.txt")).await;
 }

@@ -16,6 +16,7 @@ use pki::{CertificateAuthority, Sans};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use super::certificates::CertificateReports;
 use super::short_form;
 use crate::sync::IngressPorts;
 use crate::tests::api::Api;
@@ -58,6 +59,7 @@ pub struct World {
     /// The real ports for those in the objects, which other programs may use.
     ports: Mutex<BTreeMap<u16, (TcpSocket, SocketAddr)>>,
     pub servers: BTreeMap<&'static str, SocketAddr>,
+    certificates: CertificateReports,
     _slow: TcpListener,
 }
 
@@ -79,10 +81,10 @@ impl World {
         ] {
             servers.insert(name, serve_echo(name, protocol).await);
         }
-        let world = Self { api, shutdown, ports: Mutex::default(), servers, _slow: slow };
+        let mut config = crate::tests::config(Informers::new(api.client(), shutdown.clone()), has_pool);
+        let certificates = CertificateReports::attach(&mut config);
+        let world = Self { api, shutdown, ports: Mutex::default(), servers, certificates, _slow: slow };
         world.create_base();
-        let informers = Informers::new(world.api.client(), world.shutdown.clone());
-        let config = crate::tests::config(informers, has_pool);
         let ports = IngressPorts { http: world.port(80), https: world.port(443) };
         world.shutdown.spawn(crate::serve(config, ports, world.shutdown.clone()));
         world
@@ -215,6 +217,8 @@ impl World {
     /// received two=1
     /// event web RouteClosed
     /// closed 8080
+    /// wanted infra/tls=web.example
+    /// problems has expired
     /// ```
     pub async fn expect(&self, lines: &str) -> Result<(), String> {
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -260,6 +264,9 @@ impl World {
     }
 
     async fn request(&self, line: &str) -> Result<(), String> {
+        if let Some(outcome) = self.certificates.compare(line) {
+            return outcome;
+        }
         if let Some((server, wanted)) = line.strip_prefix("received ").and_then(|count| count.split_once('=')) {
             let found = received(self.servers[server]).to_string();
             return if found == wanted { Ok(()) } else { Err(format!("it is {found}")) };
