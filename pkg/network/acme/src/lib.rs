@@ -22,6 +22,8 @@ mod renewal_info;
 mod requests;
 pub mod secrets;
 mod supply;
+#[cfg(test)]
+mod tests;
 mod transport;
 
 use std::convert::Infallible;

@@ -1,12 +1,5 @@
 //! Which certificates to order or copy now, what to probe, and when to look again. No I/O; times are in Unix seconds.
 
-#[cfg(test)]
-mod model;
-#[cfg(test)]
-mod rules;
-#[cfg(test)]
-mod tests;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{OrderHistory, PlannedOrder, Probe};
@@ -21,7 +14,7 @@ const RUNNING_OF_NAMESPACE_MAX: usize = 4;
 /// So many hosts can be probed within a minute, even if none answers.
 const PROBES_MAX: usize = 100;
 /// The records of hosts that nobody wants.
-const SPARE_RECORDS_MAX: usize = 1000;
+pub const SPARE_RECORDS_MAX: usize = 1000;
 /// No CA may put off the next question about a renewal for longer. A later time comes from a fast clock.
 pub const ADVICE_SECONDS_MAX: i64 = 24 * 3600;
 

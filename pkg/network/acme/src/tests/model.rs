@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::{Chore, decide};
 use crate::cause::{Cause, CauseKind};
 use crate::delays::{HostDelay, find_delays};
 use crate::history::{OrderFailure, OrderHistory, PlannedOrder, Probe};
+use crate::plan::{Chore, decide};
 use crate::records::{HostRecord, HostRecords, KeyPem, PendingOrder, RenewalAdvice, SignedCertificate};
 use crate::requests::{CertificateRequest, StoredCertificate};
 

@@ -1,9 +1,10 @@
 //! Plays hours and months of single cases against the pretend CA.
 
 use super::model::{DAY, HOUR, START, World};
-use super::*;
-use crate::history::OrderFailure;
-use crate::records::HostRecord;
+use crate::history::{OrderFailure, PlannedOrder};
+use crate::plan::{SPARE_RECORDS_MAX, decide};
+use crate::records::{HostRecord, SignedCertificate};
+use crate::requests::StoredCertificate;
 
 impl World {
     /// Each text has the hosts of one Secret, and is its name.
@@ -284,7 +285,8 @@ fn many_failing_hosts_do_not_spend_the_orders_of_the_account() {
 fn records_that_nobody_wants_have_a_limit() {
     let mut world = World::with(&["0"]);
     world.store.records.extend((0..SPARE_RECORDS_MAX + 2).map(|number| (number.to_string(), HostRecord::default())));
-    assert_eq!(find_surplus(&world.requests(), &world.store.records), ["1"]);
+    let plan = decide(&world.requests(), &world.store.records, &[], &mut world.store.history, START);
+    assert_eq!(plan.surplus, ["1"]);
 }
 
 #[test]
