@@ -12,6 +12,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("volumes_survive_kills", &["/volumeoperations/", "the test holds this step"]),
     ("a_power_cut_is_predicted", &["/limited/pods", "exceeded quota"]),
     ("an_editor_harms_no_other_team", &["/namespaces/rival/"]),
+    ("signed_certificates_are_kept", &["/full/secrets", "exceeded quota"]),
 ];
 
 /// Returns the warnings about refused writes in a log.

@@ -40,6 +40,7 @@ pub const CORE: &[(&str, Scenario)] = &[
 pub const LONG: &[(&str, Scenario)] = &[
     ("an_editor_harms_no_other_team", super::growth::teams::stay_apart),
     ("certificates_of_ingresses_are_renewed", super::acme::renewed),
+    ("signed_certificates_are_kept", super::acme::records::kept),
     ("owners_of_hosts_keep_their_certificates", super::acme::owners::keep_their_hosts),
     ("nodes_judge_by_results", super::partial_faults::results::are_judged),
     ("partial_faults_of_links_are_named", super::partial_faults::of_links),

@@ -1,8 +1,10 @@
 //! Three servers fetch the certificates of Ingresses from a CA on the switch. No scenario may leave `acme-directory` at its
 //! default.
 
+mod front;
 pub mod owners;
 pub mod pebble;
+pub mod records;
 mod renewal;
 
 use std::time::{Duration, Instant};

@@ -96,13 +96,18 @@ impl Pebble {
         format!("https://{GATEWAY}:14000/dir")
     }
 
-    /// Starts another CA, which asks every client to return in a day. Returns its directory.
-    pub fn start_busy_ca(&self) -> anyhow::Result<String> {
-        const ANSWER: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 86400\r\nContent-Length: 0\r\n\r\n";
+    /// For another port that the hosts trust.
+    pub fn server_config(&self) -> anyhow::Result<Arc<ServerConfig>> {
         let builder =
             ServerConfig::builder_with_provider(pki::tls::provider()).with_safe_default_protocol_versions()?;
         let chain = vec![self.identity.cert.clone()];
-        let tls = Arc::new(builder.with_no_client_auth().with_single_cert(chain, self.identity.key.to_rustls())?);
+        Ok(Arc::new(builder.with_no_client_auth().with_single_cert(chain, self.identity.key.to_rustls())?))
+    }
+
+    /// Starts another CA, which asks every client to return in a day. Returns its directory.
+    pub fn start_busy_ca(&self) -> anyhow::Result<String> {
+        const ANSWER: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 86400\r\nContent-Length: 0\r\n\r\n";
+        let tls = self.server_config()?;
         let listener = TcpListener::bind((GATEWAY, 0))?;
         let directory = format!("https://{}/dir", listener.local_addr()?);
 
@@ -136,6 +141,11 @@ impl Pebble {
         let log = fs::read_to_string(&self.log)?;
         let is_its_task = |line: &&str| line.contains("Pulled a task") && line.contains(&format!("\"{name}\""));
         Ok(log.lines().filter(is_its_task).count())
+    }
+
+    /// The number of certificates that the CA has signed.
+    pub fn signed(&self) -> anyhow::Result<usize> {
+        Ok(fs::read_to_string(&self.log)?.matches("Issued certificate").count())
     }
 
     /// Fails unless the server at `address` has a valid certificate of this CA for `name`.

@@ -5,16 +5,20 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 
 use super::backups::in_directory;
 use super::recover_output::RecoverOutput;
 use super::recovery::Administrator;
 use super::{lean_host, row_in, text};
 use crate::helm::Helm;
+use crate::host::shell;
 use crate::hosts::scenarios::explained;
 use crate::hosts::secrets::unpack_release;
 use crate::hosts::together::step;
 use crate::hosts::{GATEWAY, Host};
+use crate::kubectl::eventually;
 
 const SETTINGS: [[&str; 2]; 4] =
     [["etcd-s3-folder", "fixture"], ["log-archive", "true"], ["snapshot-retention", "9"], ["volume-backups", "true"]];
@@ -61,6 +65,7 @@ fn undo_bad_upgrade(blank: &Host) -> anyhow::Result<()> {
     let k = blank.kubectl()?;
     k.run("-n notes get configmap/only-in-log secret/acme-wiki.example")?;
     k.until(STATE, |state| state == "2\nruined\n")?;
+    check_certificate(blank)?;
 
     RecoverOutput::run(blank, &format!("coracle recover -n notes release/wiki --recovery-key {} --yes", admin.key))?;
     k.until(STATE, |state| state.starts_with("1\n"))?;
@@ -69,6 +74,34 @@ fn undo_bad_upgrade(blank: &Host) -> anyhow::Result<()> {
     let release = Helm::new(blank.kubeconfig_at(&blank.address)?, "notes")?.json("status wiki")?;
     let is_first = release["manifest"].as_str().is_some_and(|manifest| manifest.contains("value: \"1\""));
     ensure!(release["info"]["status"] == "deployed" && is_first, "Helm disagrees: {release}");
+    Ok(())
+}
+
+/// The certificate is taken over: it returns when its Secret is deleted. It is served, and no order has begun.
+fn check_certificate(server: &Host) -> anyhow::Result<()> {
+    const CHAIN: &str = r"-n notes get secret acme-wiki.example -o 'jsonpath={.data.tls\.crt}'";
+    let k = server.kubectl()?;
+    let chain = k.run(CHAIN)?;
+    k.until("-n kube-system get secrets --field-selector type=coracle.io/acme-host", |all| {
+        all.contains("wiki.example")
+    })?;
+    k.run("-n notes delete secret acme-wiki.example")?;
+    ensure!(k.until_ok(CHAIN)? == chain, "the Secret has another certificate");
+
+    let pem = String::from_utf8(STANDARD.decode(&chain)?)?;
+    let leaf = pem.split("-----").nth(2).context("no certificate")?.trim();
+    let visit =
+        format!("curl -ksS -o /dev/null -w %{{certs}} --noproxy * --resolve wiki.example:443:{}", server.address);
+    eventually(|| {
+        ensure!(shell(&format!("{visit} https://wiki.example/"))?.contains(leaf), "another certificate is served");
+        Ok(())
+    })?;
+
+    // An order counts as failed from before it is made, and this CA cannot be reached.
+    let account = "-n kube-system get secrets --field-selector type=coracle.io/acme-account";
+    let history = STANDARD.decode(k.run(&format!("{account} -o jsonpath={{.items[0].data.history}}"))?)?;
+    let history: serde_json::Value = serde_json::from_slice(&history)?;
+    ensure!(history["hosts"]["wiki.example"]["failures"].as_u64().unwrap_or(0) == 0, "it has ordered: {history}");
     Ok(())
 }
 
