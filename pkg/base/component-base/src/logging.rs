@@ -12,11 +12,11 @@ pub enum LoggingError {
 }
 
 /// Starts logging at `level` (`info`, `debug` or a filter such as `info,kubelet=debug`); `RUST_LOG` overrides it. The
-/// Raft library and the HTTP stack stay at `warn`: their other messages are noise that no user can act on. rustls
+/// libraries for Raft, HTTP and backups stay at `warn`: their other messages are noise that no user can act on. rustls
 /// logs only if a feature is on, which only tests ask for.
 pub fn init(level: &str) -> Result<(), LoggingError> {
     let quiet = "openraft=error,hyper=warn,h2=warn,tower=warn,rustls=off,hyper_rustls=off,kube_client=warn,tonic=warn,\
-         netlink_proto=warn";
+         netlink_proto=warn,rustic_core=warn";
     let filter = match std::env::var("RUST_LOG") {
         Ok(spec) => EnvFilter::try_new(spec),
         Err(_) => EnvFilter::try_new(format!("{quiet},{level}")),
