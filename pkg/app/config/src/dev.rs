@@ -160,7 +160,7 @@ pub struct NodeChoice {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct UpOptions {
-    /// Name of the cluster [default: the one in the file, the one that kubectl uses, the only one, or dev]
+    /// Name of the cluster [default: the one in the file, or dev; at a terminal, it offers the one that kubectl uses, or the only one]
     #[arg(value_name = "CLUSTER", env = "CORACLE_DEV_CLUSTER", value_parser = parse_name)]
     pub name: Option<String>,
     /// File of Coracle, kind or k3d; - for standard input

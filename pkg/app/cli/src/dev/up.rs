@@ -27,8 +27,8 @@ pub async fn run(options: &UpOptions) -> anyhow::Result<()> {
     let given = options.name.as_deref().or_else(|| of_file.as_ref()?.name.as_deref());
     let name = choice::name(given);
     let present = choice::find(&name)?;
-    if of_file.is_some() && given.is_none() && !options.dry_run {
-        confirm_nameless_file(&name)?;
+    if given.is_none() && !options.dry_run {
+        confirm_unnamed(&name)?;
     }
 
     let mut request = of_file.or_else(|| present.as_ref().map(unchanged)).unwrap_or_default();
@@ -55,12 +55,12 @@ pub async fn run(options: &UpOptions) -> anyhow::Result<()> {
     greet(outcome.await?, begun).await
 }
 
-/// A file replaces the whole description, and kubectl may still use the cluster of another project.
-fn confirm_nameless_file(chosen: &str) -> anyhow::Result<()> {
+/// kubectl may still use the cluster of another project, and a script goes on to work in whichever `up` has chosen.
+fn confirm_unnamed(chosen: &str) -> anyhow::Result<()> {
     ensure!(
-        chosen == DEFAULT_NAME || crate::ask(&format!("The file names no cluster. Apply it to the cluster {chosen}?")),
-        "nothing was changed: the file names no cluster. Run `coracle dev up {chosen} --config FILE` to change \
-         {chosen}, or give another name for a new cluster"
+        chosen == DEFAULT_NAME || crate::ask(&format!("You have named no cluster. Use the cluster {chosen}?")),
+        "nothing was changed: name the cluster. `coracle dev up {chosen}` uses that one, and \
+         `coracle dev up {DEFAULT_NAME}` a separate one"
     );
     Ok(())
 }

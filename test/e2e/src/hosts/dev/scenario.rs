@@ -47,6 +47,8 @@ fn run(laptop: &Laptop) -> anyhow::Result<()> {
     // kubectl still uses `big`, which the script of the failed `up` does not mean.
     let refusal = laptop.sh("coracle dev down").err().map(|error| error.to_string()).unwrap_or_default();
     ensure!(refusal.contains("`coracle dev down big`"), "{refusal}");
+    let refusal = laptop.up("--servers 1 --yes").err().map(|error| error.to_string()).unwrap_or_default();
+    ensure!(refusal.contains("nothing was changed") && refusal.contains("`coracle dev up big`"), "{refusal}");
     let said = laptop.sh("kubectl config use-context coracle-dev && coracle dev down && coracle dev down --all")?;
     ensure!(
         said.split_once("Removed the cluster dev.").is_some_and(|(_, rest)| rest.contains("cluster big.")),
@@ -164,7 +166,7 @@ fn restart(laptop: &Laptop) -> anyhow::Result<()> {
 /// The other cluster wants the same port. Its pod leaves a server that loses its power.
 fn failover(laptop: &Laptop) -> anyhow::Result<()> {
     laptop.sh("kubectl config use-context coracle-big")?;
-    for line in ["load /var/lib/coracle/web-v1.tar", "up"] {
+    for line in ["load /var/lib/coracle/web-v1.tar", "up big"] {
         let said = laptop.sh(&format!("coracle dev {line}"))?;
         ensure!(said.contains("cluster big"), "{line}: {said}");
     }
