@@ -33,8 +33,9 @@ fn add(listing: &mut ManifestListing, directory: &Path, depth: usize) {
     let mut paths: Vec<PathBuf> = visible.map(|entry| entry.path()).collect();
     paths.sort();
     for path in paths {
-        let is_manifest =
-            path.extension().is_some_and(|ending| ["yaml", "yml", "json"].iter().any(|one| ending == *one));
+        let is_manifest = path
+            .extension()
+            .is_some_and(|ending| ["yaml", "yml", "json"].iter().any(|one| ending.eq_ignore_ascii_case(one)));
         if path.is_dir() && depth < DEPTH_MAX {
             add(listing, &path, depth + 1);
         } else if is_manifest && path.is_file() && !path.with_added_extension("skip").exists() {
@@ -60,13 +61,22 @@ mod tests {
     fn manifests_are_found_in_order_and_can_be_skipped() {
         let directory = tempfile::tempdir().expect("a directory");
         fs::create_dir(directory.path().join("b")).expect("made");
-        for name in ["c.json", "a.yaml", "b/x.yml", ".a.yaml.swp", ".hidden.yaml", "notes.txt", "d.yaml", "d.yaml.skip"]
-        {
+        for name in [
+            "c.json",
+            "a.yaml",
+            "e.YAML",
+            "b/x.yml",
+            ".a.yaml.swp",
+            ".hidden.yaml",
+            "notes.txt",
+            "d.yaml",
+            "d.yaml.skip",
+        ] {
             fs::write(directory.path().join(name), "").expect("written");
         }
         assert_eq!(
             list(directory.path()).files,
-            ["a.yaml", "b/x.yml", "c.json"].map(|name| directory.path().join(name))
+            ["a.yaml", "b/x.yml", "c.json", "e.YAML"].map(|name| directory.path().join(name))
         );
     }
 }
