@@ -13,7 +13,7 @@ use cli::{
 };
 use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
-use config::{Command, ServerOptions, config_file};
+use config::{Command, ServerOptions, config_file, log_filter};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -76,13 +76,13 @@ fn run() -> anyhow::Result<()> {
         Command::Reconnect(options) => cli::reconnect::run(&options),
         Command::Availability(options) => on_runtime("warn", availability::run(&options)),
         Command::Server(options) if options.reset.cluster_reset => {
-            on_runtime(&options.common.log_level, reset::run(&options))
+            on_runtime(&log_filter::or_default(&options.common.log_level), reset::run(&options))
         }
         Command::Server(options) => {
-            on_runtime(&options.common.log_level.clone(), after_notes(&notes, server::run(options)))
+            on_runtime(&log_filter::or_default(&options.common.log_level), after_notes(&notes, server::run(options)))
         }
         Command::Agent(options) => {
-            on_runtime(&options.common.log_level.clone(), after_notes(&notes, agent::run(options)))
+            on_runtime(&log_filter::or_default(&options.common.log_level), after_notes(&notes, agent::run(options)))
         }
         Command::Dev(command) => on_runtime("warn", dev::run(command)),
         Command::DevProcess(process) => on_runtime("warn", dev_cluster::run_process(process)),
@@ -143,7 +143,7 @@ fn after_notes<'a>(notes: &'a [String], main: Main<'a>) -> Main<'a> {
 
 /// Starts logging and the async runtime, and runs `main` on it.
 fn on_runtime(log_level: &str, main: Main<'_>) -> anyhow::Result<()> {
-    component_base::logging::init(&config::log_filter::expand(log_level))?;
+    component_base::logging::init(&log_filter::expand(log_level))?;
     host::open_files::raise_limit();
     host::host_names::use_no_modules();
     pki::tls::install_provider();

@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use e2e::host;
-use e2e::hosts::application::{self, LOAD_BALANCER_IP, SERVERS, leader, pod_processes};
-use e2e::hosts::{self, Host};
+use e2e::hosts::application::{self, LOAD_BALANCER_IP, SERVERS, VIP, leader, pod_processes};
+use e2e::hosts::{self, Host, traffic};
 use e2e::kubectl::eventually;
 
 use self::clients::{Client, LEAD, PERIOD, Request, Survivors};
@@ -46,6 +46,7 @@ enum Outage {
     LeaderOff,
     AgentCrash,
     RollingUpgrade,
+    Release,
     #[value(alias = "lost-majority")]
     LostQuorum,
     OneReplica,
@@ -64,6 +65,7 @@ impl Outage {
             Self::LeaderOff => "Leader off",
             Self::AgentCrash => "Agent crash",
             Self::RollingUpgrade => "Rolling upgrade",
+            Self::Release => "Release",
             Self::LostQuorum => "Lost quorum",
             Self::OneReplica => "One replica",
             Self::OneReplicaOnLeader => "One replica, on the leader",
@@ -96,7 +98,7 @@ impl Outage {
             | Self::OneReplicaWithoutSpare
             | Self::StatefulSet
             | Self::StatefulSetWithoutPermit => vec![AGENT],
-            Self::AgentCrash | Self::RollingUpgrade => Vec::new(),
+            Self::AgentCrash | Self::RollingUpgrade | Self::Release => Vec::new(),
             Self::LeaderOff | Self::OneReplicaOnLeader | Self::OneReplicaOnLeaderWithoutSpare => {
                 vec![leader(&hosts[0])?]
             }
@@ -139,28 +141,58 @@ fn measure(outage: Outage, hosts: &mut [Host], options: &Options) -> anyhow::Res
     application::start(hosts, if has_spares { "" } else { " --disable=spare-pods" })?;
     let serves = |host| pod_processes(host).iter().any(|process| process.pod.starts_with("web-"));
     ensure!(hosts.iter().all(serves), "a machine has no pod of the Deployment");
+    let has_agent_ports = open_agent_ports(hosts)?;
     let victims = outage.victims(hosts)?;
     if let Some(workload) = outage.single() {
         single::install(workload, hosts, victims[0])?;
         ensure!(outage.victims(hosts)? == victims, "another server leads now");
     }
     let alive = |count| (0..count).filter(|number| !victims.contains(number)).map(|number| &hosts[number]);
+    let mut pods = Vec::from_iter(alive(hosts.len()).flat_map(pod_processes));
+    pods.retain(|process| outage != Outage::Release || !process.pod.starts_with("web-"));
+    let agents = (AGENT..hosts.len()).filter(|number| has_agent_ports && !victims.contains(number));
     let survivors = Survivors {
-        pods: alive(hosts.len()).flat_map(pod_processes).map(|process| process.proc_dir).collect(),
+        pods: pods.into_iter().map(|process| process.proc_dir).collect(),
         server_ips: alive(SERVERS).map(|server| server.address.clone()).collect(),
+        agent_ips: agents.map(|number| hosts[number].address.clone()).collect(),
     };
     survivors.during(|| match outage {
         Outage::AgentCrash => keeping_pods(hosts, crash),
         Outage::RollingUpgrade => keeping_pods(hosts, upgrade),
+        Outage::Release => release(&hosts[0]),
         _ if outage.single().is_some() => hosts[victims[0]].switch_off().map(|()| single::wait_for_return()),
         _ => victims.iter().try_for_each(|victim| hosts[*victim].switch_off()).map(|()| sleep(OFF)),
     })
+}
+
+/// Returns false if the running version lacks the setting.
+fn open_agent_ports(hosts: &[Host]) -> anyhow::Result<bool> {
+    if !hosts[0].run(&format!("{} flags", hosts[0].program.display()))?.contains("--ingress-on-agents") {
+        return Ok(false);
+    }
+    hosts[0].coracle("settings set ingress-on-agents=true")?;
+    for address in hosts.iter().map(|host| &*host.address).chain([VIP, LOAD_BALANCER_IP]) {
+        eventually(|| traffic::ask(address, 80))?;
+    }
+    Ok(true)
+}
+
+/// Replaces all pods of the Deployment.
+fn release(server: &Host) -> anyhow::Result<()> {
+    let k = server.kubectl()?;
+    k.run("rollout restart deployment/web")?;
+    k.run("rollout status deployment/web")?;
+    sleep(AFTERWARDS);
+    Ok(())
 }
 
 /// Reports the time from the first failed request of each client to its last.
 fn summarize(outage: Outage, requests: &[Request], report: &mut Report) {
     for (client, name) in Client::ALL {
         let sent = requests.iter().filter(|request| request.client == client);
+        if sent.clone().next().is_none() {
+            continue;
+        }
         let failed: Vec<_> = sent.clone().filter_map(|request| Some((request.sent, request.error.as_ref()?))).collect();
         let mut span = Duration::ZERO;
         if let Some(((first, _), (last, error))) = failed.first().zip(failed.last()) {

@@ -6,6 +6,7 @@ use std::os::unix::net::UnixListener;
 use serde_json::json;
 
 use crate::lab::{LabServer, write};
+use crate::running::coracle;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const FILES: &str = "import files --root=k3s --config-dir=etc --data-dir=data";
@@ -74,4 +75,41 @@ async fn a_later_attempt_names_the_changes_that_it_would_lack() {
     edit(&new, "edited").await;
     new.send("DELETE", &format!("{MAPS}/gone"), json!({})).await;
     new.run(&import).unwrap();
+}
+
+#[tokio::test]
+async fn the_plan_names_the_settings_of_k3s_until_the_new_cluster_has_them() {
+    let (old, new) = tokio::join!(LabServer::start(), LabServer::start());
+    for (name, words) in [("big", json!(["server", "--tls-san", "api.example"])), ("small", json!(["agent"]))] {
+        let node = json!({"metadata": {"name": name, "annotations": {"k3s.io/node-args": words.to_string()}}});
+        old.send("POST", "/api/v1/nodes", node).await;
+    }
+    let show_plan = format!("import --from={}", old.path("kubeconfig").display());
+
+    let plan = new.run(&show_plan).unwrap();
+    assert!(plan.contains("Node big: k3s runs with tls-san=api.example"), "{plan}");
+    assert!(plan.contains("Node small: k3s' agents answer on ports 80 and 443"), "{plan}");
+
+    new.run("settings set tls-san=api.example ingress-on-agents=true").unwrap();
+    let plan = new.run(&show_plan).unwrap();
+    assert!(!plan.contains("k3s runs with") && !plan.contains("k3s' agents"), "{plan}");
+}
+
+#[test]
+fn the_service_of_k3s_arrives_and_the_rest_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let unit = "ExecStart=/usr/local/bin/k3s server --flannel-backend=wireguard-native --node-ip 203.0.113.77 \
+                --token SECRET --vpn-auth joinKey=SECRET\n";
+    write(&directory.path().join("k3s/etc/systemd/system/k3s.service"), unit);
+    let run = |line: &str| coracle(directory.path(), &Vec::from_iter(line.split(' '))).output().unwrap();
+
+    let output = run(FILES);
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success() && !said.contains("SECRET"), "{said}");
+    for part in ["node-ip 203.0.113.77: it is no address of this machine", "token: ", "vpn-auth is not supported"] {
+        assert!(said.contains(part), "{said}");
+    }
+
+    let drop_in = fs::read_to_string(directory.path().join("etc/config.yaml.d/zz-from-k3s.yaml")).unwrap();
+    assert!(drop_in.contains("flannel-backend: \"wireguard-native\"") && !drop_in.contains("node-ip"), "{drop_in}");
 }

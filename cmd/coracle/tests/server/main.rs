@@ -27,4 +27,5 @@ mod running;
 mod scheduling;
 mod security;
 mod settings;
+mod typos;
 mod volume_node;

@@ -27,13 +27,23 @@ fn an_error_says_its_cause_once() {
     }
 }
 
+fn complete(line: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_coracle"));
+    let output =
+        command.env("CORACLE_COMPLETE", "fish").args(["--", "coracle"]).args(line.split(' ')).output().unwrap();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn completion_knows_the_keys_of_settings() {
+    assert_eq!(complete("settings set tls-s"), "tls-san=\n");
+    assert_eq!(complete("settings unset tls-s"), "tls-san\n");
+    assert_eq!(complete("settings set node-ip"), "");
+    assert_eq!(complete("settings --get node-ip"), "node-ip\n");
+}
+
 #[test]
 fn completion_offers_no_internal_command() {
-    let complete = |word: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_coracle"));
-        let output = command.env("CORACLE_COMPLETE", "fish").args(["--", "coracle", word]).output().unwrap();
-        String::from_utf8(output.stdout).unwrap()
-    };
     assert!(complete("volu").starts_with("volume\t"));
     assert_eq!(complete("volume-w"), "");
 }

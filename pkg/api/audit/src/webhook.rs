@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use auth::webhook::WebhookEndpoint;
 use component_base::Shutdown;
+use component_base::lasting::ProblemKind;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::{ERRORS, QUEUE_BYTES_MAX};
@@ -54,6 +55,12 @@ impl WebhookBackend {
     }
 }
 
+const LOSES_EVENTS: ProblemKind = ProblemKind::recent(
+    "AuditWebhookFailing",
+    "Repair that webhook, or the way to it. `coracle settings` shows the file with its address.",
+)
+.of_cluster();
+
 async fn deliver(endpoint: &dyn WebhookEndpoint, batch: Vec<Queued>, stop: &Shutdown) {
     let items: Vec<&str> = batch.iter().map(|(event, _)| event.as_str()).collect();
     let body = format!(
@@ -64,6 +71,7 @@ async fn deliver(endpoint: &dyn WebhookEndpoint, batch: Vec<Queued>, stop: &Shut
     while let Err(error) = endpoint.post(body.clone()).await {
         let Some(pause) = pauses.next().filter(|_| !stop.is_triggered()) else {
             ERRORS.inc_by(items.len() as u64);
+            LOSES_EVENTS.note("", format_args!("audit events are lost, because their webhook fails: {error}"));
             return tracing::error!(
                 events = items.len(),
                 error = error.to_string(),
@@ -72,4 +80,5 @@ async fn deliver(endpoint: &dyn WebhookEndpoint, batch: Vec<Queued>, stop: &Shut
         };
         stop.race(tokio::time::sleep(pause)).await;
     }
+    LOSES_EVENTS.end("");
 }

@@ -9,12 +9,19 @@ use std::time::{Duration, Instant};
 use apimachinery::UserInfo;
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use async_trait::async_trait;
+use component_base::lasting::ProblemKind;
 use serde_json::{Value, json};
 
 use crate::RequestAttributes;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
 use crate::authz::{Authorizer, Decision};
 use crate::cache::BoundedCache;
+
+const SILENT: ProblemKind = ProblemKind::recent(
+    "AuthWebhookFailing",
+    "Repair that webhook, or the way to it. `coracle settings` shows the file with its address.",
+)
+.of_cluster();
 
 const CACHED_MAX: usize = 8192;
 /// A token is checked right after its review, so the answer must be kept at least this long.
@@ -129,6 +136,7 @@ impl TokenAuthenticator for TokenWebhook {
             "spec": { "token": token, "audiences": self.audiences }, "status": { "user": {} },
         });
         let status = status_of(&*self.endpoint, &review).await;
+        SILENT.follow("token", "tokens are refused, because the token webhook does not answer", &status);
         let status =
             status.inspect_err(|error| tracing::warn!(error = error.to_string(), "the token webhook did not answer"));
         status.map(|status| self.answers.keep(token, self.verdict(&status), self.lifetime)).is_ok()
@@ -201,6 +209,7 @@ impl Authorizer for AuthorizationWebhook {
         let asked = tokio::task::block_in_place(|| {
             tokio::runtime::Handle::current().block_on(status_of(&*self.endpoint, &review))
         });
+        SILENT.follow("authorization", "the authorization webhook does not answer", &asked);
         let status = match asked {
             Ok(status) => status,
             Err(error) => {

@@ -9,6 +9,24 @@ use kubelet::config::RuntimeChoice;
 use crate::cni_directories::CniDirectories;
 use crate::node::LocalNode;
 
+/// When the settings of a machine are checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckOccasion {
+    Start,
+    /// The service may be running.
+    NextStart,
+    /// The programs of a node come afterwards.
+    Installation,
+    /// The URL and the token of a join come afterwards too.
+    Preparation,
+}
+
+impl CheckOccasion {
+    pub fn needs_programs(self) -> bool {
+        matches!(self, Self::Start | Self::NextStart)
+    }
+}
+
 /// A node whose flags and machine passed all checks.
 pub struct CheckedNode {
     /// Without the connections to the cluster.
@@ -18,9 +36,9 @@ pub struct CheckedNode {
 
 impl CheckedNode {
     /// Checks the flags and the machine before anything starts. Every error names the flag or the remedy.
-    pub fn check(node: &LocalNode) -> LocalBoxFuture<'_, anyhow::Result<Self>> {
+    pub fn check(node: &LocalNode, occasion: CheckOccasion) -> LocalBoxFuture<'_, anyhow::Result<Self>> {
         Box::pin(async move {
-            if !rustix::process::geteuid().is_root() {
+            if occasion == CheckOccasion::Start && !rustix::process::geteuid().is_root() {
                 bail!(
                     "a node runs containers and needs root; use sudo, or --disable-agent to run only the control plane"
                 );
@@ -29,8 +47,8 @@ impl CheckedNode {
             crate::node_settings::check_pod_mtu(options, &node.network)?;
             let kubelet = crate::node_settings::read(options, &node.data_dir)?;
             let cni = check_runtime(&kubelet.runtime).await?;
-            if (!node.is_disabled("proxy") || options.flannel_backend() != "none") && !is_installed("nft") {
-                bail!("nft is not on PATH; install it (apt-get install nftables)");
+            if occasion.needs_programs() {
+                check_programs(node, &kubelet.runtime)?;
             }
             if let Some(missing) = cgroups::fatal(cgroups::ROOT.as_ref()) {
                 bail!("no container can start without {}: {}", missing.what, missing.remedy.unwrap_or_default());
@@ -47,20 +65,28 @@ impl CheckedNode {
 }
 
 async fn check_runtime(runtime: &RuntimeChoice) -> anyhow::Result<CniDirectories> {
-    let private = match runtime {
-        RuntimeChoice::Private(private) => private,
+    match runtime {
+        RuntimeChoice::Private(private) => {
+            Ok(CniDirectories { bin: private.cni_bin_dir.clone(), conf: private.cni_conf_dir.clone() })
+        }
         RuntimeChoice::Endpoint(endpoint) => {
             let cni = CniDirectories::of_runtime(endpoint).await;
-            return cni.with_context(|| format!("--container-runtime-endpoint {endpoint}: no runtime answers"));
+            cni.with_context(|| format!("--container-runtime-endpoint {endpoint}: no runtime answers"))
         }
-    };
+    }
+}
+
+fn check_programs(node: &LocalNode, runtime: &RuntimeChoice) -> anyhow::Result<()> {
     for program in ["containerd", "runc"] {
-        if !is_installed(program) {
+        if matches!(runtime, RuntimeChoice::Private(_)) && !is_installed(program) {
             bail!(
                 "{program} is not on PATH; install it (apt-get install {program}), give --container-runtime-endpoint, or \
                  --disable-agent to run only the control plane"
             );
         }
     }
-    Ok(CniDirectories { bin: private.cni_bin_dir.clone(), conf: private.cni_conf_dir.clone() })
+    if (!node.is_disabled("proxy") || !node.has_other_plugin()) && !is_installed("nft") {
+        bail!("nft is not on PATH; install it (apt-get install nftables)");
+    }
+    Ok(())
 }

@@ -20,6 +20,8 @@ pub struct NodeClients {
     pub proxy: Client,
     pub dns: Client,
     pub policies: Client,
+    /// The certificate with which an agent forwards the ports of Ingresses. A server has the gateway itself.
+    pub to_gateways: Option<pki::TlsIdentity>,
 }
 
 /// Starts all components. Each waits by itself for what it needs. `addresses` begins with those of `node`.
@@ -35,6 +37,9 @@ pub fn start(
     network::restore_transport(node);
     let own_node = Informers::new(clients.kubelet.clone(), shutdown.clone());
     let conditions = NodeConditionWriter::new(own_node.clone(), &node.name, shutdown);
+    if !node.is_server {
+        conditions.follow_lasting_problems();
+    }
     checked.kubelet.runtime_health = conditions.follow(RUNTIME_UNRESPONSIVE, false);
     checked.kubelet.start_health = conditions.follow(PODS_CANNOT_START, false);
     let directories = NodeDirectories::of(&node.data_dir, &checked.kubelet);
@@ -60,6 +65,9 @@ pub fn start(
     shutdown.spawn(addressed.follow(addresses, term, shutdown.clone()));
     services::start_peer_checks(node, informers.clone(), &conditions, shutdown);
     services::start_proxy(node, informers.clone(), &conditions, shutdown);
+    if let Some(identity) = clients.to_gateways {
+        services::start_ingress_ports(node, informers.clone(), identity, &conditions, shutdown);
+    }
     let (dns_replacement, is_dns_replaced) = watch::channel(false);
     services::start_dns(node, clients.dns, informers.clone(), dns_replacement, &conditions, shutdown);
     services::start_pod_checks(node, informers, configured_network, is_dns_replaced, &conditions, shutdown);

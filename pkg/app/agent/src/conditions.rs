@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use client::{Informers, Recorder, WatchScope};
 use component_base::Shutdown;
+use component_base::lasting::{self, LastingProblem};
 use component_base::task::supervise;
-use failover::node_faults::FaultCause;
+use failover::node_faults::{COMPONENT_FAILING, FaultCause, REMEDY_MARK};
 use k8s_openapi::api::core::v1::Node;
 use node_conditions::{CheckResult, ConditionUpdate};
 use tokio::sync::watch;
@@ -56,6 +57,18 @@ impl NodeConditionWriter {
         sender
     }
 
+    /// Keeps the lasting problems of this process in a condition. A server answers the status itself.
+    pub fn follow_lasting_problems(&self) {
+        let health = self.follow(COMPONENT_FAILING, true);
+        self.shutdown.spawn_until_triggered(async move {
+            let mut known = Vec::new();
+            loop {
+                known = lasting::other_than(&known).await;
+                health.send_replace(describe(&known).map(CheckResult::Failed));
+            }
+        });
+    }
+
     async fn run<R: Clone + Into<CheckResult>>(
         self,
         kind: &'static str,
@@ -88,4 +101,11 @@ impl NodeConditionWriter {
         }
         written.is_ok()
     }
+}
+
+/// The next problem shows when the first one is repaired.
+fn describe(problems: &[LastingProblem]) -> Option<String> {
+    let (first, others) = problems.split_first()?;
+    let more = if others.is_empty() { String::new() } else { format!(" (and {} more in its log)", others.len()) };
+    Some(format!("{}{more}.{REMEDY_MARK}{}", first.cause, first.kind.remedy))
 }

@@ -25,13 +25,14 @@ mod prepare_host;
 pub mod reconnect;
 mod server_memory;
 mod services;
+pub mod start_check;
 mod tunnel_keeper;
 mod unreachable_peers;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::Context as _;
 use component_base::Shutdown;
 use component_base::task::supervise;
 use config::{AgentOptions, NetworkOptions};
@@ -48,28 +49,20 @@ use crate::checked_node::CheckedNode;
 use crate::components::NodeClients;
 use crate::copied_machine::CopyCheck;
 use crate::node::{KubeletTls, KubeletTlsSource, LocalNode};
+use crate::start_check::{CheckOccasion, PassedCheck, StartCheck};
 use crate::tunnel_keeper::TunnelKeeper;
 
 pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         host::restart::reap_earlier_children();
-        let data_dir = &options.common.data_dir;
-        host::k3s_directory::refuse(data_dir)?;
-        let redirection = JoinRedirection::find(data_dir, Some(&options.server))?;
-        if let Some(redirection) = &redirection {
-            options.server.clone_from(&redirection.server);
-            options.token.prefer(redirection.token.as_deref());
-        }
-        let mut node = local_node(&options)?;
-        let token = options.token.read()?;
-        let has_joined = join::node::has_joined(data_dir);
-        ensure!(has_joined || token.is_some(), join::Error::TokenNeeded);
+        let redirection = follow_rejoin(&mut options)?;
         // The flags and the machine are checked before anything is written.
-        CheckedNode::check(&node).await?;
+        let (node, passed) = check(&options, CheckOccasion::Start).await?;
+        let mut node = node.context("the node is not described")?;
+        passed.log_warnings();
+        let data_dir = &options.common.data_dir;
+        let token = options.token.read()?;
         host::claim::claim_machine(&node.name, data_dir)?;
-        if !has_joined {
-            requirements::check_space_to_join(data_dir)?;
-        }
         // A locked-out agent finds a new token in its --token-file without a restart.
         let source = options.token.clone();
         let joined = JoinedNode::join(&AgentConfig {
@@ -87,15 +80,58 @@ pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<
         node.network.adopt(info);
         let earlier = EarlierAddressFlags::read(data_dir, &options.node, None)?;
         earlier.save(data_dir);
+        passed.record();
         node.ips =
             earlier.node_addresses(&options.node, node.network.cluster_cidr.families(), Some(&options.server))?;
         node.options.flannel_backend = Some(info.flannel_backend.clone());
         node.options.images.embedded_registry |= info.embedded_registry;
         node.disable.extend(info.disabled.iter().cloned());
         // The runtime's network plugins and its exemptions from proxies depend on these settings.
-        let checked = CheckedNode::check(&node).await?;
+        let checked = CheckedNode::check(&node, CheckOccasion::Start).await?;
         serve(&node, checked, joined, client::balanced::server_address(&options.server)?).await
     })
+}
+
+/// Checks the next start of an agent with these flags, and changes nothing. Returns the warnings.
+pub fn check_ahead(
+    mut options: AgentOptions,
+    occasion: CheckOccasion,
+) -> LocalBoxFuture<'static, anyhow::Result<Vec<String>>> {
+    Box::pin(async move {
+        follow_rejoin(&mut options)?;
+        Ok(check(&options, occasion).await?.1.warnings)
+    })
+}
+
+/// Gives this start the URL and the token of `coracle machine rejoin`.
+fn follow_rejoin(options: &mut AgentOptions) -> Result<Option<JoinRedirection>, join::Error> {
+    let redirection = JoinRedirection::find(&options.common.data_dir, Some(&options.server))?;
+    if let Some(redirection) = &redirection {
+        options.server.clone_from(&redirection.server);
+        options.token.prefer(redirection.token.as_deref());
+    }
+    Ok(redirection)
+}
+
+async fn check(options: &AgentOptions, occasion: CheckOccasion) -> anyhow::Result<(Option<LocalNode>, PassedCheck)> {
+    let data_dir = &options.common.data_dir;
+    let mut check = StartCheck::new(occasion, &options.common);
+    let token = check.require(options.token.read());
+    check.require_form_of_join(Some(&options.server), token.clone().flatten().as_deref());
+    if !join::node::has_joined(data_dir) {
+        check.require(requirements::check_space_to_join(data_dir));
+        if token == Some(None) && check.needs_token() {
+            check.refuse(join::Error::TokenNeeded);
+        }
+    }
+
+    check.require_of_new("bind-address", [options.bind_address], |address| start_check::can_listen_on(*address));
+    check.require_identity(&options.node).await;
+    let node = check.require(local_node(options));
+    if let Some(node) = &node {
+        check.require_node(node).await;
+    }
+    Ok((node, check.finish()?))
 }
 
 /// Runs the node until a signal. `server` is the configured address.
@@ -129,6 +165,7 @@ async fn serve(node: &LocalNode, checked: CheckedNode, joined: JoinedNode, serve
             proxy: servers.client("kube-proxy"),
             dns: servers.client("coredns"),
             policies: servers.client("network-policy"),
+            to_gateways: Some(identity),
         };
         components::start(checked, node, addresses, clients, tls, &shutdown)?;
     }

@@ -184,6 +184,7 @@ impl PodNetwork {
                         have_links_changed = options.mtu != earlier_mtu;
                     }
                     cni::set_sysctls(&options)?;
+                    cni::restore_files(&options)?;
                     due = Instant::now() + until_beat(HOST_INTERVAL);
                 }
             }

@@ -1,4 +1,4 @@
-//! The node's part of Services: checks of peers, proxy, DNS and network policies.
+//! The node's part of Services: checks of peers, proxy, DNS, network policies and the ports of Ingresses.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,8 +6,9 @@ use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::task::{supervise, supervise_to_end};
 use failover::node_faults::{
-    DNS_STAND_INS_UNREACHABLE, LINK_LOSES_PACKETS, NETWORK_POLICIES_OUTDATED, PEERS_UNREACHABLE, POD_MTU_TOO_LARGE,
-    PODS_CANNOT_REACH_SERVICES, PODS_UNREACHABLE, UPSTREAM_DNS_UNAVAILABLE,
+    DNS_STAND_INS_UNREACHABLE, INGRESS_NOT_FORWARDED, LINK_LOSES_PACKETS, NETWORK_POLICIES_OUTDATED, PEERS_UNREACHABLE,
+    POD_MTU_TOO_LARGE, PODS_CANNOT_REACH_OUTSIDE, PODS_CANNOT_REACH_SERVICES, PODS_UNREACHABLE,
+    UPSTREAM_DNS_UNAVAILABLE,
 };
 use host::data_plane;
 use node_conditions::CheckResult;
@@ -68,14 +69,15 @@ pub fn start_pod_checks(
     conditions: &NodeConditionWriter,
     shutdown: &Shutdown,
 ) {
-    let [pods, services] =
-        [PODS_UNREACHABLE, PODS_CANNOT_REACH_SERVICES].map(|kind| conditions.follow::<CheckResult>(kind, false));
+    let [pods, services, outside] = [PODS_UNREACHABLE, PODS_CANNOT_REACH_SERVICES, PODS_CANNOT_REACH_OUTSIDE]
+        .map(|kind| conditions.follow::<CheckResult>(kind, false));
     let obstacles = [
         (node.is_disabled("peer-checks"), "peer-checks is disabled"),
         (node.has_other_plugin(), "another network plugin connects the pods"),
     ];
     if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
-        for result in [pods, services] {
+        shutdown.spawn(pod_checks::remove_rules());
+        for result in [pods, services, outside] {
             result.send_replace(Some(CheckResult::Off(why.to_owned())));
         }
         return;
@@ -93,6 +95,8 @@ pub fn start_pod_checks(
         domain: node.network.cluster_domain.clone(),
         pods,
         services,
+        outside,
+        is_server: node.is_server,
     };
     supervise("pod checks", shutdown, move || pod_checks::run(config.clone()));
 }
@@ -125,6 +129,32 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeCond
     };
     let stop = shutdown.clone();
     supervise_to_end("proxy", shutdown, move || proxy::run(config.clone(), stop.clone()));
+}
+
+/// Forwards an agent's ports of Ingresses to the servers, while the cluster's settings ask for that.
+pub fn start_ingress_ports(
+    node: &LocalNode,
+    informers: Informers,
+    identity: pki::TlsIdentity,
+    conditions: &NodeConditionWriter,
+    shutdown: &Shutdown,
+) {
+    let fault = conditions.follow_fault(INGRESS_NOT_FORWARDED);
+    if node.is_disabled("ingress") {
+        shutdown.spawn(gateway::end_detour());
+        return;
+    }
+    let config = gateway::AgentConfig {
+        informers,
+        address: node.bind_address,
+        node: node.name.clone(),
+        identity,
+        peers: node.peers.clone(),
+        fault,
+    };
+    let stop = shutdown.clone();
+    let start = move || gateway::run_on_agent(config.clone(), stop.clone());
+    data_plane::start(|| supervise_to_end("ports of Ingresses", shutdown, start));
 }
 
 /// Answers for the addresses of load balancers that follow their pods.

@@ -65,7 +65,11 @@ fn services(options: &CheckOptions) -> anyhow::Result<Vec<ServiceInvocation>> {
 
 fn settings(services: &anyhow::Result<Vec<ServiceInvocation>>) -> HostCheckResult {
     let remedy = match services {
-        Ok(services) => services.iter().try_for_each(next_start::check).err().map(|problem| format!("{problem:#}")),
+        Ok(services) => {
+            // The programs have lines of their own.
+            let services = Vec::from_iter(services.iter().cloned().map(ServiceInvocation::before_installation));
+            next_start::check_all(&services).err().map(|problem| format!("{problem:#}"))
+        }
         Err(problem) => Some(format!("{problem:#}")),
     };
     // A unit that Coracle cannot read may still work.

@@ -6,16 +6,23 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ::import::{
-    ClusterApi, ImportError, ImportOptions, ImportPlan, ImportProgress, Inventory, K3sFiles, Reporter,
+    ClusterApi, ImportError, ImportOptions, ImportPlan, ImportProblem, ImportProgress, Inventory, K3sFiles, Reporter,
     kubelet_directory, workloads,
 };
+use agent::start_check::CheckOccasion;
 use anyhow::Context as _;
 use client::ObjectKey;
+use config::from_k3s::moved::{self, MovedSettings, NewMachine};
+use config::from_k3s::old_nodes::{LostSetting, NewCluster, lost_settings};
 use config::import::{ImportArguments, ImportCommand, ImportFilesOptions};
+use config::joining::AdminOptions;
 use futures::future::LocalBoxFuture;
 use indicatif::{HumanBytes, ProgressBar};
 
-use crate::output::print_table;
+use crate::local_server::LocalServer;
+use crate::local_service::LocalService;
+use crate::output::{print_table, printable};
+use crate::{next_start, shared_settings};
 
 /// The time between two lines of progress, if the output is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -27,7 +34,7 @@ pub fn run(arguments: ImportArguments) -> LocalBoxFuture<'static, anyhow::Result
         let report = |progress| display.show(progress);
         let connect = async || ClusterApi::connect(&arguments.kubeconfig).await.context("--kubeconfig");
         match &arguments.command {
-            Some(ImportCommand::Files(options)) => return Ok(take_files(options, &report)?),
+            Some(ImportCommand::Files(options)) => return take_files(options, &report).await,
             Some(ImportCommand::Start) => return Ok(workloads::start(&connect().await?, &report).await?),
             Some(ImportCommand::Stop) => return Ok(workloads::stop(&connect().await?, &report).await?),
             None => {}
@@ -42,7 +49,9 @@ pub fn run(arguments: ImportArguments) -> LocalBoxFuture<'static, anyhow::Result
         };
         if let Some(file) = &arguments.save {
             crate::create_private(file, &serde_json::to_string(&inventory)?)?;
-            print_plan(&ImportPlan::for_same_machines(&inventory)?);
+            let mut plan = ImportPlan::for_same_machines(&inventory)?;
+            add_lost_settings(&mut plan, &inventory, None);
+            print_plan(&plan);
             println!("\nWrote the old cluster's objects to {}. The file holds all its Secrets.", file.display());
             return Ok(());
         }
@@ -50,6 +59,7 @@ pub fn run(arguments: ImportArguments) -> LocalBoxFuture<'static, anyhow::Result
         let options = options(&arguments);
         let mut plan = ImportPlan::new(&inventory, &new, &options).await?;
         plan.check(&new).await?;
+        compare_settings(&mut plan, &inventory, &new, &arguments.kubeconfig).await?;
         print_plan(&plan);
         if !arguments.apply {
             println!("\nNothing has changed. Add --apply to carry this out.");
@@ -80,13 +90,68 @@ pub fn run(arguments: ImportArguments) -> LocalBoxFuture<'static, anyhow::Result
     })
 }
 
-fn take_files(options: &ImportFilesOptions, report: Reporter<'_>) -> Result<(), ImportError> {
+async fn take_files(options: &ImportFilesOptions, report: Reporter<'_>) -> anyhow::Result<()> {
     if options.back {
-        return kubelet_directory::give_back(&options.root, report);
+        return Ok(kubelet_directory::give_back(&options.root, report)?);
     }
 
-    K3sFiles::read(&options.root, &options.config_dir, &options.data_dir)?.write(report)?;
-    kubelet_directory::set_aside(&options.root, report)
+    let machine = NewMachine {
+        is_the_old_one: options.root.canonicalize().is_ok_and(|root| root == Path::new("/")),
+        has_address: &host::interfaces::own_address_test().await,
+        has_interface: &host::interfaces::has_address,
+    };
+    let MovedSettings { mut files, left_out, is_agent, old_data } =
+        MovedSettings::read(&options.root, &std::path::absolute(&options.config_dir)?, &machine)?;
+    // The check needs this file, though a start does without.
+    let config = options.config_dir.join(moved::CONFIG);
+    if !config.exists() && !files.iter().any(|(name, _)| name == moved::CONFIG) {
+        files.insert(0, (moved::CONFIG.into(), Vec::new()));
+    }
+
+    let settings = files.into_iter().map(|(name, bytes)| (options.config_dir.join(name), bytes));
+    K3sFiles::new(settings.collect(), &old_data, &options.data_dir)?.write(report)?;
+    if !left_out.is_empty() {
+        let lines = String::from_iter(left_out.iter().map(|line| format!("\n  {}", printable(line))));
+        report(ImportProgress::Done(format!("Not carried over:{lines}")));
+    }
+    kubelet_directory::set_aside(&options.root, report)?;
+
+    // A refused value stays in its file. It may be a protection, which only the user may drop.
+    let role = if is_agent { "agent" } else { "server" };
+    let command = [role.into(), "--config".into(), config.into(), "--data-dir".into(), options.data_dir.clone().into()];
+    match next_start::check_here(&command, CheckOccasion::Preparation).await {
+        Ok(warnings) => next_start::print_warnings(&warnings),
+        Err(problem) => {
+            eprintln!("warning: correct this before you install, or the {role} does not start: {problem:#}")
+        }
+    }
+    Ok(())
+}
+
+/// Adds the settings of k3s that the `new` cluster lacks to the plan's problems. `kubeconfig` is that cluster's.
+async fn compare_settings(
+    plan: &mut ImportPlan,
+    old: &Inventory,
+    new: &ClusterApi,
+    kubeconfig: &Path,
+) -> anyhow::Result<()> {
+    let admin = AdminOptions { config: None, kubeconfig: kubeconfig.to_owned() };
+    let shared = shared_settings::report(&admin).await.context("the settings of the new cluster")?;
+    let local = LocalServer::of(&admin).and_then(|server| LocalService::of(server.invocation).ok());
+    let nodes = new.list("/api/v1/nodes").await?;
+
+    let new = NewCluster { shared: &shared, local: local.as_ref().map(|service| &service.settings), nodes: &nodes };
+    add_lost_settings(plan, old, Some(&new));
+    Ok(())
+}
+
+fn add_lost_settings(plan: &mut ImportPlan, old: &Inventory, new: Option<&NewCluster<'_>>) {
+    let lost = lost_settings(old.of("nodes"), old.get("services", "kube-system", "traefik"), new);
+    plan.problems.extend(lost.into_iter().map(|(LostSetting { problem, remedy }, nodes)| {
+        let kind = if nodes.len() == 1 { "Node" } else { "Nodes" };
+        let subject = format!("{kind} {}", Vec::from_iter(nodes).join(", "));
+        ImportProblem { subject, problem: printable(&problem), remedy }
+    }));
 }
 
 async fn carry_out(

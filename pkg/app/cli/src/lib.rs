@@ -1,5 +1,6 @@
 //! All commands except `server` and `agent`, with a module for each. Start reading at [`status`].
 
+mod outage;
 #[macro_use]
 pub mod output;
 mod pod_network;

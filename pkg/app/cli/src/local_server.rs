@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin_api::service::ServiceManager;
 use anyhow::Context as _;
 use client::{Client, raw};
 use config::invocation::ServiceInvocation;
@@ -20,6 +21,7 @@ pub struct LocalServer {
     pub name: String,
     pub data_dir: PathBuf,
     pub invocation: ServiceInvocation,
+    pub manager: ServiceManager,
 }
 
 impl LocalServer {
@@ -30,7 +32,11 @@ impl LocalServer {
             let arguments = vec!["server".to_owned(), format!("--config={}", file.display())];
             invocations.extend(ServiceInvocation::here(arguments));
         }
-        Self::running(admin).or_else(|| Self::among(invocations, admin))
+        // A process does not tell who has started it.
+        match (Self::running(admin), Self::among(invocations, admin)) {
+            (Some(process), Some(service)) => Some(Self { manager: service.manager, ..process }),
+            (process, service) => process.or(service),
+        }
     }
 
     /// The same, if it has a process.
@@ -46,7 +52,12 @@ impl LocalServer {
                 && Path::new(&service.setting("write-kubeconfig")) == kubeconfig
                 && service.data_dir().join("server").exists()
         })?;
-        Some(Self { name: service.setting("node-name"), data_dir: service.data_dir(), invocation: service.invocation })
+        Some(Self {
+            name: service.setting("node-name"),
+            data_dir: service.data_dir(),
+            manager: service.manager(),
+            invocation: service.invocation,
+        })
     }
 
     /// `None` if the server does not listen on its socket.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use admin_api::service::ServiceManager;
 use anyhow::{Context as _, anyhow, ensure};
 use component_base::{durable, programs};
 use config::config_file::drop_in_directory;
@@ -100,8 +101,16 @@ impl LocalService {
         Ok(durable::write_private(file, (lines.join("\n") + "\n").as_bytes())?)
     }
 
+    pub fn manager(&self) -> ServiceManager {
+        match self.openrc_name() {
+            Some(_) => ServiceManager::OpenRc,
+            None if self.invocation.source.ends_with(".service") => ServiceManager::Systemd,
+            None => ServiceManager::Other,
+        }
+    }
+
     fn is_unit(&self) -> bool {
-        self.invocation.source.ends_with(".service") || self.openrc_name().is_some()
+        self.manager() != ServiceManager::Other
     }
 
     fn openrc_name(&self) -> Option<&str> {
@@ -157,7 +166,7 @@ impl LocalService {
         let log = self.data_dir().join(format!("{role}.log"));
         let mut child = None;
         if self.is_unit() {
-            println!("Starting {unit}.");
+            println!("Starting {}.", self.openrc_name().unwrap_or(unit));
             self.ask_service_manager("restart")?;
         } else if self.process_runs() {
             println!("Waiting for the {role}.");
@@ -176,15 +185,13 @@ impl LocalService {
     }
 
     fn ask_service_manager(&self, verb: &str) -> anyhow::Result<()> {
-        let unit = self.invocation.source.as_str();
-        let (line, log) = match self.openrc_name() {
-            Some(name) => (["rc-service", name, verb], format!("/var/log/{name}.log")),
-            None => (["systemctl", verb, unit], format!("`journalctl -u {unit}`")),
-        };
+        let (manager, service) = (self.manager(), self.openrc_name().unwrap_or(&self.invocation.source));
+        let (line, log) =
+            manager.command(verb, service).zip(manager.log_command(service)).context("no service manager runs it")?;
 
         let status =
             programs::command(line[0]).args(&line[1..]).stdin(Stdio::null()).status().context(line[0].to_owned())?;
-        ensure!(status.success(), "`{}` has failed; see {log}", line.join(" "));
+        ensure!(status.success(), "`{}` has failed; see `{log}`", line.join(" "));
         Ok(())
     }
 

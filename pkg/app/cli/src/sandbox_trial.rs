@@ -33,7 +33,7 @@ const NOBODY: i64 = 65534;
 
 /// The process must have one thread.
 pub fn run(command: &[OsString]) -> anyhow::Result<()> {
-    let (node, data_dir) = match crate::next_start::parse(command)? {
+    let (node, data_dir) = match crate::next_start::parse(command, agent::start_check::CheckOccasion::Preparation)? {
         Command::Server(options) => (options.node, options.common.data_dir),
         Command::Agent(options) => (options.node, options.common.data_dir),
         _ => bail!("give server or agent, and then its flags"),

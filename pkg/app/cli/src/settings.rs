@@ -46,9 +46,11 @@ pub fn run(SettingsOptions { get, show_secrets, command, output, .. }: SettingsO
     if !problems.is_empty() {
         bail!("a start would fail: {}", problems.join("; "));
     }
-    match invocations.iter().try_for_each(next_start::check) {
-        Err(problem) if next_start::needs_root(&problem) => eprintln!("Only root can check all files: {problem}"),
-        outcome => outcome.context("a start would fail")?,
+    match next_start::check_all(&invocations) {
+        Err(problem) if agent::start_check::needs_root(&problem) => {
+            eprintln!("Only root can check all files: {problem}")
+        }
+        outcome => next_start::print_warnings(&outcome.context("a start would fail")?),
     }
     Ok(())
 }

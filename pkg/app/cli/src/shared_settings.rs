@@ -132,7 +132,9 @@ fn change_locally(admin: &AdminOptions, change: &SettingsChange, cause: anyhow::
     saved_settings::unset(&server, change)?;
     print_values(change, Some(&saved_settings::report(&server)?));
     println!("The cluster cannot be asked: {}.", printable(&format!("{cause:#}")));
-    println!("Run `systemctl restart coracle`: this server then uses the change, and shares it when it has a quorum.");
+    let remedy =
+        "Run `systemctl restart coracle`: this server then uses the change, and shares it when it has a quorum.";
+    println!("{}", server.manager.fit(remedy));
     Ok(())
 }
 

@@ -12,10 +12,10 @@ use futures::future::LocalBoxFuture;
 use health::{CheckDepth, ClusterHealth, NodeCount, ServerOutage, Verdict, verdicts};
 use serde::Serialize;
 
-use crate::local_server::{self, LocalServer};
+use crate::local_server;
 use crate::output::{printable, with_causes};
 use crate::volume::list::{VolumeRow, VolumeSummary};
-use crate::{admin, next_start, shared_settings};
+use crate::{admin, outage, shared_settings};
 
 /// A server that takes longer to say that it lives is not just busy.
 const HANG_LIMIT: Duration = Duration::from_secs(20);
@@ -75,30 +75,25 @@ pub(crate) async fn check(admin: &AdminOptions) -> anyhow::Result<ClusterHealth>
         // A server of an earlier version has no socket.
         return match local_server::try_port(admin, "/livez", HANG_LIMIT).await {
             Ok(client) => check_with(client).await,
-            Err(error) => Ok(outage_of(&server, admin).health(&server.name, &with_causes(&error))),
+            Err(error) => {
+                Ok(outage::of(&server, admin).await.health(&server.name, server.manager, &with_causes(&error)))
+            }
         };
     };
     if tokio::time::timeout(HANG_LIMIT, client::raw::get(&client, "/livez")).await.is_err() {
-        return Ok(ServerOutage::Hanging.health(&server.name, "the server does not answer"));
+        return Ok(ServerOutage::Hanging.health(&server.name, server.manager, "the server does not answer"));
     }
 
     let mut health = check_with(client).await?;
     if failures(&health.status.problems).is_empty()
         && let Err(error) = local_server::try_port(admin, "/livez", HANG_LIMIT).await
     {
-        health.status.problems.push(ServerOutage::PortUnusable(with_causes(&error)).problem(&server.name));
+        health
+            .status
+            .problems
+            .push(ServerOutage::PortUnusable(with_causes(&error)).problem(&server.name, server.manager));
     }
     Ok(health)
-}
-
-fn outage_of(server: &LocalServer, admin: &AdminOptions) -> ServerOutage {
-    // A mistake in the configuration ends a server before it knows where to leave its error.
-    let of_next_start = || next_start::check(&server.invocation).err().map(|error| with_causes(&error));
-    match server::local_access::last_error(&server.data_dir).or_else(of_next_start) {
-        Some(error) => ServerOutage::Failed(error),
-        None if LocalServer::running(admin).is_some() => ServerOutage::Starting,
-        None => ServerOutage::Stopped,
-    }
 }
 
 pub(crate) fn as_json(health: &ClusterHealth) -> serde_json::Result<String> {

@@ -35,7 +35,7 @@ pub struct AuthenticationOptions {
     #[arg(long, value_name = "URL", add = CLUSTER)]
     pub service_account_jwks_uri: Option<String>,
     /// Audiences for which the API server accepts tokens; new tokens get all of them [default: the issuers]
-    #[arg(long, value_name = "LIST", value_delimiter = ',', add = CLUSTER)]
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = crate::parsers::parse_item, add = CLUSTER)]
     pub api_audiences: Vec<String>,
     #[command(flatten)]
     pub oidc: OidcOptions,

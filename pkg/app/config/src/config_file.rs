@@ -15,7 +15,7 @@ use crate::cluster_wide::RULES;
 pub use crate::config_flags::ConfigProblems;
 use crate::config_flags::FlagsFromConfig;
 pub use crate::config_sources::drop_in_directory;
-use crate::config_sources::{Settings, config_path, files, merged};
+use crate::config_sources::{Settings, config_path, files, merged, skipped_drop_ins};
 use crate::config_values::ConfigValue;
 use crate::given_flags::SWITCHED_OFF;
 use crate::{Cli, cluster_bucket, config_keys, k3s, recovery_flags};
@@ -199,6 +199,13 @@ pub fn values_of(file: Option<&Path>, key: &str) -> Option<Vec<String>> {
         ConfigValue::Texts(texts) => Some(texts.clone()),
         ConfigValue::Map => None,
     }
+}
+
+/// A warning for each drop-in of `file`, or else of this machine's configuration file, that is not read.
+pub fn unread_drop_ins(file: Option<&Path>) -> Vec<String> {
+    let path = file.map_or_else(|| config_path(&[]).0, Path::to_owned);
+    let warning = |file: &std::path::PathBuf| format!("{} is not read; let its name end in .yaml", file.display());
+    skipped_drop_ins(&path).iter().map(warning).collect()
 }
 
 fn is_private(file: &Path) -> bool {

@@ -11,6 +11,7 @@ use crate::config_keys;
 use crate::config_sources::Settings;
 use crate::config_values::ConfigValue;
 use crate::k3s::{self, K3sTranslation};
+use crate::parsers::trim_items;
 
 /// The keys that commands for administrators use, each with its flag there.
 const PLACES: [(&str, &str); 9] = [
@@ -24,6 +25,10 @@ const PLACES: [(&str, &str); 9] = [
     ("kubeconfig", "kubeconfig"),
     ("write-kubeconfig", "kubeconfig"),
 ];
+
+/// Their parsers trim the items. The cluster has recorded their texts with the spaces, and would take another text for an edit.
+const KEEP_SPACES: [&str; 5] =
+    ["api-audiences", "load-balancer-addresses", "proxy-protocol-from", "tls-san", "trusted-proxies"];
 
 /// Everything that is wrong with the settings.
 #[derive(Debug)]
@@ -129,7 +134,10 @@ impl<'a> FlagsFromConfig<'a> {
             }
             // Some flags take several values in one text.
             for value in if repeats { values.clone() } else { vec![values.join(",")] } {
-                let argument = format!("--{name}={value}");
+                // An invisible space stays, so that the message names it.
+                let is_trimmed =
+                    flag.get_value_delimiter().is_some() && value.is_ascii() && !KEEP_SPACES.contains(&name);
+                let argument = format!("--{name}={}", if is_trimmed { trim_items(&value) } else { value.clone() });
                 let is_switch = !flag.get_action().takes_values();
                 match config_keys::objection(flag, &argument).filter(|_| !is_switch || k3s::boolean(&value).is_none()) {
                     Some(objection) => self.refuse(format!("{place}: {}", naming_invisible(&objection, &value)), true),

@@ -45,13 +45,20 @@ pub fn files(path: &Path, explicit: bool) -> anyhow::Result<Vec<PathBuf>> {
     } else if explicit {
         bail!("--config {}: no such file", path.display());
     }
-    if let Ok(entries) = std::fs::read_dir(drop_in_directory(path)) {
-        let mut drop_ins: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
-        drop_ins.retain(|p| is_drop_in(p));
-        drop_ins.sort();
-        found.extend(drop_ins);
-    }
+    found.extend(beside(path, is_drop_in));
     Ok(found)
+}
+
+/// The files whose ending has capital letters. Reading them now would change the settings of existing machines.
+pub fn skipped_drop_ins(path: &Path) -> Vec<PathBuf> {
+    beside(path, |file| !is_drop_in(file) && is_drop_in(file.as_os_str().to_ascii_lowercase().as_ref()))
+}
+
+fn beside(path: &Path, is_wanted: fn(&Path) -> bool) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(drop_in_directory(path)).into_iter().flatten().flatten();
+    let mut files = Vec::from_iter(entries.map(|entry| entry.path()).filter(|file| is_wanted(file)));
+    files.sort();
+    files
 }
 
 pub fn drop_in_directory(path: &Path) -> PathBuf {

@@ -54,13 +54,13 @@ pub enum ImportCommand {
     Start,
     /// Stop the workloads of a cluster, so that start can bring them back
     Stop,
-    /// Copy k3s' settings and your manifests to this machine, and move k3s' /var/lib/kubelet aside. Run it before you install
+    /// Copy the settings of k3s' files and service, and your manifests, to this machine, and move k3s' /var/lib/kubelet aside. Run it before you install
     Files(ImportFilesOptions),
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct ImportFilesOptions {
-    /// A directory with copies of an old machine's etc/rancher and var/lib/rancher
+    /// A directory with copies of an old machine's etc/rancher, var/lib/rancher and service of k3s
     #[arg(long, value_name = "DIR", default_value = "/")]
     pub root: PathBuf,
     /// Directory for Coracle's settings

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 
+pub const BEFORE_INSTALLATION: &str = "CORACLE_BEFORE_INSTALLATION";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceInvocation {
     /// For messages: a unit, a process or a command.
@@ -36,17 +38,25 @@ impl ServiceInvocation {
         })
     }
 
+    /// Makes `check-start` pass without the programs that an installation brings. Earlier versions would refuse a flag.
+    #[must_use]
+    pub fn before_installation(mut self) -> Self {
+        self.environment.insert(BEFORE_INSTALLATION.to_owned(), "1".to_owned());
+        self
+    }
+
     /// Runs a command of `program` that checks the arguments, with the variables and the directory of the service.
-    pub fn check_with(&self, program: &Path, command: &[&str]) -> anyhow::Result<()> {
+    /// Returns its warnings.
+    pub fn check_with(&self, program: &Path, command: &[&str]) -> anyhow::Result<Vec<String>> {
         let mut child = std::process::Command::new(program);
         child.args(command).arg("--").args(&self.arguments).current_dir(&self.directory);
         child.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).envs(&self.environment);
         let output = child.output().with_context(|| format!("cannot run in {}", self.directory.display()))?;
+        let said = String::from_utf8_lossy(&output.stderr);
         if output.status.success() {
-            return Ok(());
+            return Ok(said.lines().filter_map(|line| line.strip_prefix("warning: ")).map(str::to_owned).collect());
         }
 
-        let said = String::from_utf8_lossy(&output.stderr);
         let Some((_, problem)) = said.trim_end().split_once("error: ") else {
             bail!("the check ended with {}", output.status);
         };

@@ -75,7 +75,8 @@ impl TokenOptions {
     /// Returns the token, if there is one.
     pub fn read(&self) -> anyhow::Result<Option<String>> {
         let Some(file) = &self.token_file else { return Ok(self.token.clone()) };
-        read_token(file).map(Some).with_context(|| format!("--token-file {}", file.display()))
+        let flag = || format!("--token-file {}", pki::JoinToken::hide_in(&file.to_string_lossy()));
+        read_token(file).map(Some).with_context(flag)
     }
 }
 

@@ -9,7 +9,7 @@ use families::PerFamily;
 
 use crate::images::{ContainerdOptions, ImageOptions};
 use crate::lost_nodes::PermitOptions;
-use crate::parsers::parse_duration;
+use crate::parsers::{parse_duration, parse_item};
 use crate::resources::{ContainerOptions, ResourceOptions};
 use crate::scope::{CLUSTER, CLUSTER_LOOPS, MACHINE};
 
@@ -29,10 +29,10 @@ pub struct NodeOptions {
     #[arg(long, value_name = "IP", value_delimiter = ',', add = MACHINE)]
     pub node_external_ip: Vec<IpAddr>,
     /// Internal DNS name for the node's status; may be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',', add = MACHINE)]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_item, add = MACHINE)]
     pub node_internal_dns: Vec<String>,
     /// External DNS name for the node's status, and for the certificate of its API server; may be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',', add = MACHINE)]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_item, add = MACHINE)]
     pub node_external_dns: Vec<String>,
     /// With external, the node is tainted until a cloud controller manager has initialised it
     #[arg(long, value_name = "PROVIDER", value_parser = ["external"], add = MACHINE)]
@@ -44,10 +44,10 @@ pub struct NodeOptions {
     #[arg(long, value_name = "FILE", add = MACHINE)]
     pub resolv_conf: Option<PathBuf>,
     /// Label for the node at registration, KEY=VALUE; may be repeated
-    #[arg(long, value_name = "LABEL", value_delimiter = ',', add = MACHINE)]
+    #[arg(long, value_name = "LABEL", value_delimiter = ',', value_parser = parse_item, add = MACHINE)]
     pub node_label: Vec<String>,
     /// Taint for the node at registration, KEY=VALUE:EFFECT; may be repeated
-    #[arg(long, value_name = "TAINT", value_delimiter = ',', add = MACHINE)]
+    #[arg(long, value_name = "TAINT", value_delimiter = ',', value_parser = parse_item, add = MACHINE)]
     pub node_taint: Vec<String>,
     /// Socket of an existing CRI runtime [default: Coracle starts its own containerd]
     #[arg(long, value_name = "SOCKET", add = MACHINE)]

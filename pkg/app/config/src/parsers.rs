@@ -18,9 +18,18 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     u64::try_from(bytes).map_err(|_| wrong())
 }
 
+/// Removes the spaces around the items of a list such as `a, b`.
+pub(crate) fn trim_items(list: &str) -> String {
+    Vec::from_iter(list.split(',').map(str::trim)).join(",")
+}
+
+pub(crate) fn parse_item(text: &str) -> Result<String, std::convert::Infallible> {
+    Ok(text.trim().to_owned())
+}
+
 /// Accepts a name that a certificate can hold.
 pub(crate) fn parse_certificate_name(text: &str) -> Result<String, String> {
-    if text.is_ascii() { Ok(text.to_owned()) } else { Err("a name in a certificate must be ASCII".to_owned()) }
+    if text.is_ascii() { Ok(text.trim().to_owned()) } else { Err("a name in a certificate must be ASCII".to_owned()) }
 }
 
 /// Accepts a directory that local volumes can be in.

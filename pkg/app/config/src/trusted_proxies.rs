@@ -1,4 +1,4 @@
-//! The flags for the way into the gateway: proxies and tunnels in front of it, and the redirect to HTTPS.
+//! The flags for the way into the gateway: proxies and tunnels in front of it, the ports of agents, and the redirect to HTTPS.
 
 use clap::Args;
 use http::HeaderName;
@@ -25,6 +25,9 @@ pub struct TrustedProxyOptions {
     /// Answer all requests on port 80 with a redirect to HTTPS, except those for ACME challenges
     #[arg(long, add = CLUSTER_GATEWAY.spreading())]
     pub redirect_to_https: bool,
+    /// Let agents answer on ports 80 and 443 too. They forward each connection to a server, with the client's address
+    #[arg(long, add = CLUSTER_GATEWAY.spreading())]
+    pub ingress_on_agents: bool,
 }
 
 impl TrustedProxyOptions {

@@ -1,4 +1,4 @@
-//! Reads Coracle's systemd units with their drop-ins and environment files. It needs no running systemd.
+//! Reads the systemd units of Coracle and k3s with their drop-ins and environment files. It needs no running systemd.
 //!
 //! It follows <https://www.freedesktop.org/software/systemd/man/latest/systemd.service.html>.
 
@@ -13,7 +13,7 @@ use crate::invocation::{ServiceInvocation, arguments_in};
 const NAMES: [&str; 2] = ["coracle", "coracle-agent"];
 /// The first one that has a file counts. `install.sh` writes to the first, and the Debian package to the last.
 const DIRECTORIES: [&str; 3] = ["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
-const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
+pub(crate) const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
 pub const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,24 +50,14 @@ fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(UnitOrigin, ServiceInvocation
         |name: &str, end: &str| DIRECTORIES.map(|directory| PathBuf::from(format!("{directory}/{name}.service{end}")));
     let link = |name: &str| PathBuf::from(format!("{ENABLED}/{name}.service"));
     let paths = NAMES.iter().flat_map(|name| [&within(name, "")[..], &within(name, ".d"), &[link(name)]].concat());
-    let files = read(&paths.chain([HOST_NAME.into()]).collect::<Vec<_>>())?;
-    let text = |(path, bytes): (PathBuf, Vec<u8>)| (path, String::from_utf8_lossy(&bytes).into_owned());
-    let files: BTreeMap<PathBuf, String> = files.into_iter().map(text).collect();
-    let host = files.get(Path::new(HOST_NAME)).map_or("", |host| host.trim());
+    let files = texts(read, &paths.chain([HOST_NAME.into()]).collect::<Vec<_>>())?;
     let mut found = Vec::new();
     for name in NAMES {
         let Some((path, main)) = within(name, "").iter().find_map(|path| files.get_key_value(path)) else {
             found.extend(crate::openrc::invocation(read, name)?.map(|invocation| (UnitOrigin::Chosen, invocation)));
             continue;
         };
-        let mut drop_ins = BTreeMap::new();
-        for directory in within(name, ".d").iter().rev() {
-            let is_drop_in =
-                |path: &Path| path.parent() == Some(directory) && path.extension().is_some_and(|end| end == "conf");
-            drop_ins
-                .extend(files.iter().filter(|(path, _)| is_drop_in(path)).map(|(path, text)| (path.file_name(), text)));
-        }
-        let service = SystemdService { name, host, texts: [main].into_iter().chain(drop_ins.into_values()).collect() };
+        let service = SystemdService::new(name, main, &within(name, ".d"), &files);
         let is_chosen = !path.starts_with(DIRECTORIES[2]) || files.contains_key(&link(name));
         let invocation = service.invocation(read).with_context(|| path.display().to_string())?;
         found.push((if is_chosen { UnitOrigin::Chosen } else { UnitOrigin::Package }, invocation));
@@ -75,25 +65,44 @@ fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(UnitOrigin, ServiceInvocation
     Ok(found)
 }
 
+/// The texts of files, however an editor has saved them.
+pub(crate) fn texts(read: ReadFiles<'_>, paths: &[PathBuf]) -> anyhow::Result<BTreeMap<PathBuf, String>> {
+    let text = |bytes: &[u8]| apimachinery::text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes)).into();
+    Ok(read(paths)?.into_iter().map(|(path, bytes)| (path, text(&bytes))).collect())
+}
+
 /// The pairs `KEY=VALUE` of a unit or an environment file. A backslash continues a line.
 pub fn assignments(text: &str, joint: &str) -> Vec<(String, String)> {
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])).collect();
     let pair = |line: &str| line.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
-    lines.join("\n").replace("\\\n", joint).lines().filter_map(pair).collect()
+    (lines.join("\n") + "\n").replace("\\\n", joint).lines().filter_map(pair).collect()
 }
 
 fn words(text: &str) -> anyhow::Result<Vec<String>> {
     shlex::split(text).context("a quotation mark is not closed")
 }
 
-struct SystemdService<'a> {
+pub(crate) struct SystemdService<'a> {
     name: &'a str,
     host: &'a str,
     /// The unit, and then its drop-ins.
     texts: Vec<&'a String>,
 }
 
-impl SystemdService<'_> {
+impl<'a> SystemdService<'a> {
+    /// Of two drop-ins with one name, that in the earlier of the `directories` counts. `files` has their texts and the host name.
+    pub fn new(name: &'a str, unit: &'a String, directories: &[PathBuf], files: &'a BTreeMap<PathBuf, String>) -> Self {
+        let mut drop_ins = BTreeMap::new();
+        for directory in directories.iter().rev() {
+            let is_drop_in =
+                |path: &Path| path.parent() == Some(directory) && path.extension().is_some_and(|end| end == "conf");
+            drop_ins
+                .extend(files.iter().filter(|(path, _)| is_drop_in(path)).map(|(path, text)| (path.file_name(), text)));
+        }
+        let host = files.get(Path::new(HOST_NAME)).map_or("", |host| host.trim());
+        Self { name, host, texts: [unit].into_iter().chain(drop_ins.into_values()).collect() }
+    }
+
     /// The values of a key. An empty one drops those before it.
     fn values(&self, key: &str) -> anyhow::Result<Vec<String>> {
         let all = self.texts.iter().flat_map(|text| assignments(text, " "));
@@ -127,16 +136,20 @@ impl SystemdService<'_> {
         Ok(plain)
     }
 
-    fn environment(&self, read: ReadFiles<'_>) -> anyhow::Result<BTreeMap<String, String>> {
+    pub fn environment_files(&self) -> anyhow::Result<Vec<PathBuf>> {
+        Ok(self.values("EnvironmentFile")?.iter().map(|path| path.trim_start_matches('-').into()).collect())
+    }
+
+    pub fn environment(&self, read: ReadFiles<'_>) -> anyhow::Result<BTreeMap<String, String>> {
         let mut environment = BTreeMap::new();
         for line in self.values("Environment")? {
             let pair = |word: &String| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
             environment.extend(words(&line)?.iter().filter_map(pair));
         }
-        let paths: Vec<PathBuf> =
-            self.values("EnvironmentFile")?.iter().map(|path| path.trim_start_matches('-').into()).collect();
-        for (_, bytes) in read(&paths)?.iter().filter(|(path, _)| paths.contains(path)) {
-            for (name, value) in assignments(&String::from_utf8_lossy(bytes), "") {
+        let paths = self.environment_files()?;
+        let files = texts(read, &paths)?;
+        for text in paths.iter().filter_map(|path| files.get(path)) {
+            for (name, value) in assignments(text, "") {
                 let unquoted = if value.starts_with(['"', '\'']) { words(&value)?.concat() } else { value };
                 environment.insert(name, unquoted);
             }
@@ -144,15 +157,24 @@ impl SystemdService<'_> {
         Ok(environment)
     }
 
-    fn invocation(&self, read: ReadFiles<'_>) -> anyhow::Result<ServiceInvocation> {
-        let environment = self.environment(read)?;
+    pub fn exec_start(&self) -> anyhow::Result<String> {
+        Ok(self.values("ExecStart")?.pop().unwrap_or_default())
+    }
+
+    pub fn command_line(&self, environment: &BTreeMap<String, String>) -> anyhow::Result<Vec<String>> {
         let mut line = Vec::new();
-        for word in words(self.values("ExecStart")?.last().map_or("", String::as_str))? {
+        for word in words(&self.exec_start()?)? {
             match word.strip_prefix('$').filter(|name| !name.starts_with(['$', '{'])) {
                 Some(name) => line.extend(words(environment.get(name).map_or("", String::as_str))?),
-                None => line.push(with_variables(&word, &environment)),
+                None => line.push(with_variables(&word, environment)),
             }
         }
+        Ok(line)
+    }
+
+    fn invocation(&self, read: ReadFiles<'_>) -> anyhow::Result<ServiceInvocation> {
+        let environment = self.environment(read)?;
+        let line = self.command_line(&environment)?;
         Ok(ServiceInvocation {
             source: format!("{}.service", self.name),
             arguments: arguments_in(&line).context("ExecStart runs neither `coracle server` nor `coracle agent`")?,
@@ -167,7 +189,7 @@ impl SystemdService<'_> {
 }
 
 /// Replaces `${NAME}` and `$$`.
-fn with_variables(word: &str, environment: &BTreeMap<String, String>) -> String {
+pub(crate) fn with_variables(word: &str, environment: &BTreeMap<String, String>) -> String {
     let replaced = |mut rest: &str| {
         let mut plain = String::new();
         while let Some((before, (name, after))) =

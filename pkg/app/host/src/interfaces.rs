@@ -22,6 +22,16 @@ pub fn addresses_of(name: &str, families: impl Iterator<Item = Family>) -> Optio
     PerFamily::new(found.next()?, found.next())
 }
 
+pub fn has_address(name: &str) -> bool {
+    addresses_of(name, Family::BOTH.into_iter()).is_some()
+}
+
+/// A test for the addresses that this machine has now. If the kernel does not tell, all pass.
+pub async fn own_address_test() -> impl Fn(IpAddr) -> bool {
+    let test = spawn_blocking(netlink::address::local_test).await.ok().and_then(Result::ok);
+    move |address| test.as_ref().is_none_or(|is_own| is_own(address))
+}
+
 /// The networks that lead to other machines, with their interfaces.
 pub async fn outer_networks() -> Vec<(String, IpNet)> {
     let all = spawn_blocking(list_blocking).await.ok().flatten().unwrap_or_default();

@@ -15,6 +15,7 @@ pub mod moves;
 pub mod network_trial;
 pub mod open_files;
 pub mod overcommit;
+pub mod ports;
 pub mod requirements;
 pub mod restart;
 pub mod service;

@@ -25,7 +25,7 @@ use storage::{Member, Storage};
 use crate::context::ServerContext;
 use crate::problems::ServerProblems;
 use crate::settings::SettingsPeers;
-use crate::store_report;
+use crate::{self_report, store_report};
 
 /// What the API needs to replace keys, to change settings and to find problems.
 #[derive(Clone)]
@@ -131,6 +131,7 @@ fn server_member((member, reachable): (Member, bool)) -> ServerMember {
         non_voting: member.non_voting,
         leader: member.leader,
         reachable,
+        refuses: false,
         silent_millis: member.silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
         matched: member.matched,
     }
@@ -178,15 +179,21 @@ impl ClusterAdminApi for JoinApi {
     }
 
     async fn servers(&self) -> ApiResult<ServerList> {
-        Ok(ServerList {
-            members: self.members.list().await.into_iter().map(server_member).collect(),
+        let mut list = ServerList {
+            members: self.members.list_by_majority().await.into_iter().map(server_member).collect(),
             leader: self.storage().leader(),
             answered_by: self.storage().node_id(),
             node_name: self.node_name.clone(),
             failover: Some(json!(self.context.current_options().failover_settings())),
             warnings: store_report::problems(self.storage()),
             rehearsal: self.is_rehearsal,
-        })
+            service_manager: Some(self_report::service_manager()),
+            api_port: Some(self.context.options.api.https_listen_port),
+            link_fault: None,
+        };
+        let own_address = *self.context.node_ips.borrow().primary();
+        self_report::explain_silence(&mut list, own_address).await;
+        Ok(list)
     }
 
     async fn missing(&self) -> Vec<String> {

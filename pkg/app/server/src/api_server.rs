@@ -22,7 +22,7 @@ pub async fn listen(options: &ServerOptions) -> anyhow::Result<TcpListener> {
     match component_base::listen(address).await {
         Ok(listener) => Ok(listener),
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-            bail!("port {} is in use by another process; stop it or give another --https-listen-port", address.port())
+            bail!(agent::start_check::port_in_use("https-listen-port", address.port()))
         }
         Err(error) => {
             Err(error).with_context(|| format!("listening on {address} (--bind-address, --https-listen-port)"))

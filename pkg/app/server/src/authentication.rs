@@ -20,6 +20,7 @@ use auth::oidc::{
 use auth::webhook::{TokenWebhook, WebhookEndpoint};
 use component_base::Shutdown;
 use component_base::clock::SystemClock;
+use component_base::lasting::ProblemKind;
 use component_base::task::supervise;
 use component_base::watcher::PathWatcher;
 use config::authentication::{AuthenticationOptions, OidcOptions};
@@ -165,6 +166,10 @@ impl AuthenticationSetup {
 
     /// Returns false if the same file is worth another attempt.
     async fn reload(&self, issuers: &OidcAuthenticator, path: &Path, seen: &mut Vec<u8>) -> bool {
+        const NOT_IN_USE: ProblemKind = ProblemKind::standing(
+            "AuthenticationConfigInvalid",
+            "Correct that file. The server reads it again by itself; a restart before that would fail.",
+        );
         let file = path.display();
         let bytes = match read(path) {
             Ok(bytes) if bytes == *seen => return true,
@@ -179,8 +184,10 @@ impl AuthenticationSetup {
         match next {
             Err(error) => {
                 tracing::error!(%file, error = error.to_string(), "invalid authentication config; keeping the previous one");
+                NOT_IN_USE.note("", format_args!("it does not use the present text of {file}: {error}"));
             }
             Ok(next) => {
+                NOT_IN_USE.end("");
                 if let Err(error) = issuers.replace(&next, REPLACE_LIMIT).await {
                     tracing::error!(%file, error = error.to_string(), "failed to update authentication config; keeping the previous one");
                     return false;

@@ -47,6 +47,7 @@ pub fn of_node(server: &apiserver::Server, node_name: &str) -> NodeClients {
         proxy: in_process(server, "kube-proxy", UserInfo::new("system:kube-proxy", [])),
         dns: in_process(server, "coredns", service_account("coredns")),
         policies: in_process(server, "network-policy", UserInfo::new(NETWORK_POLICY_USER, [])),
+        to_gateways: None,
     }
 }
 

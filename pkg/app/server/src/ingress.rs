@@ -41,6 +41,7 @@ pub fn start(
         wants_load_balancer: is_disabled(options, "servicelb") && options.virtual_addresses.vip.is_none(),
         virtual_address: options.virtual_addresses.vip,
         trusted_proxies: options.proxies_in_front.for_gateway(),
+        agents: options.proxies_in_front.ingress_on_agents.then(|| context.pki.client_verifier()),
         redirects_to_https: options.proxies_in_front.redirect_to_https,
         default_certificate: Some(options.common.data_dir.join("server/last-known/gateway.pem")),
         peers: node.peers.clone(),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anyhow::{anyhow, bail};
 use component_base::clock::{Clock as _, SystemClock};
 use config::ServerOptions;
-use host::requirements;
 use join::ClusterClient;
 use join::protocol::KeysRequest;
 use membership::{JoiningServer, ServerAdmission, ServerDirectory, reset};
@@ -31,12 +30,7 @@ pub async fn begin(options: &ServerOptions, name: &str, had_joined: bool) -> any
         }
         return Ok(None);
     };
-    let token = options.member.token.read()?.ok_or_else(|| {
-        anyhow!(
-            "the server token is needed to join: give --token, --token-file or CORACLE_TOKEN; it is in server/token in the \
-             data directory of a server"
-        )
-    })?;
+    let token = token(options)?;
     if had_joined {
         tracing::info!("starting again, to get the settings of the cluster");
         host::restart::now()?;
@@ -44,8 +38,16 @@ pub async fn begin(options: &ServerOptions, name: &str, had_joined: bool) -> any
     if options.reset.resync {
         directory.discard_interrupted_join()?;
     }
-    requirements::check_space_to_join(data_dir)?;
     Ok(Some(JoiningServer::begin(directory, &token, request_keys(options, url, &token, name)).await?))
+}
+
+pub fn token(options: &ServerOptions) -> anyhow::Result<String> {
+    options.member.token.read()?.ok_or_else(|| {
+        anyhow!(
+            "the server token is needed to join: give --token, --token-file or CORACLE_TOKEN; it is in server/token in the \
+             data directory of a server"
+        )
+    })
 }
 
 async fn request_keys(

@@ -15,6 +15,9 @@ use membership::former_tokens;
 
 use crate::context::ServerContext;
 
+pub const NOT_OF_CLUSTER: &str =
+    "--token is not this cluster's token: leave it out, or replace the cluster's with `coracle token rotate`";
+
 /// Creates the Secret at the first start, and updates the agents' token when it has changed.
 ///
 /// # Errors
@@ -40,9 +43,7 @@ pub async fn publish(client: Client, context: &ServerContext) -> anyhow::Result<
     } else if data.get(former_tokens::KEY).is_some_and(|list| former_tokens::contains(&list.0, &server.0)) {
         tracing::info!("`coracle token rotate` has replaced the token of this start; the cluster's token counts");
     } else if context.explicit_token {
-        bail!(
-            "--token is not this cluster's token: leave it out, or replace the cluster's with `coracle token rotate`"
-        );
+        bail!(NOT_OF_CLUSTER);
     }
     if let Some(agent) = agent.filter(|agent| data.get(join_token::AGENT) != Some(agent)) {
         data.insert(join_token::AGENT.to_owned(), agent);

@@ -51,6 +51,7 @@ mod remove_deleted_servers;
 mod rivals;
 mod running;
 mod security;
+mod self_report;
 mod settings;
 mod silent_nodes;
 mod snapshots;
@@ -63,8 +64,6 @@ mod volume_copies;
 use std::sync::Arc;
 use std::time::Instant;
 
-use agent::checked_node::CheckedNode;
-use agent::node::LocalNode;
 use component_base::Shutdown;
 use config::ServerOptions;
 use futures::future::LocalBoxFuture;
@@ -79,8 +78,8 @@ use crate::lossy_links::LossyLinks;
 use crate::problems::ServerProblems;
 use crate::running::{RunningServer, ShutdownStages};
 use crate::security::SecuritySetup;
-use crate::settings::{SettingsPeers, StartSettings};
-pub use crate::settings::{check_settings, recorded_in};
+use crate::settings::{CheckedServer, SettingsPeers, StartSettings};
+pub use crate::settings::{check_ahead, recorded_in};
 use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
 
@@ -110,8 +109,13 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
         let (settings, options) = StartSettings::find(options).await?;
 
         let stages = ShutdownStages::default();
-        let PreflightResults { authentication, security, node, runnable_node, listener, peer_listener } =
-            check(&options, &settings, &stages.api).await?;
+        let CheckedServer { node, runnable_node, passed } = settings::check_at_start(&options, &settings).await?;
+        node.proxies().install();
+        if runnable_node.is_some() {
+            host::claim::claim_machine(&node.name, &options.common.data_dir)?;
+        }
+        let OpenedParts { authentication, security, listener, peer_listener } =
+            open_parts(&options, &settings, &stages.api).await?;
         let joining = join_cluster::begin(&options, &node.name, settings.has_joined).await;
         // That step may have found the data outdated, or set outdated data aside.
         outdated::stand_back(&options.common.data_dir, runnable_node.as_ref()).await?;
@@ -127,6 +131,7 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
 
         let accepts_servers = peer_listener.is_some();
         let storage = open_store::open(&context, peer_listener, joining).await?;
+        passed.record();
         if reset::snapshot_settings(&context.options.common.data_dir)?.is_some() {
             settings::pod_network::drop_clear_orders(&context.options.node, &storage).await?;
         }
@@ -181,6 +186,7 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
         kubeconfig::write(&context.options, &context.pki)?;
         server.follow_quorum();
         local_access::serve(&context.options.common.data_dir, server.clone(), &stages.api);
+        local_access::note_other_servers(&context.options, &storage, &stages.api);
         let admin = clients::admin(&server);
         problems::metrics::start(admin.clone(), &stages.loops);
         let running = RunningServer {
@@ -203,23 +209,20 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
     })
 }
 
-/// What is known to work before the server joins a cluster or opens its store.
-struct PreflightResults {
+/// What the server opens before it joins a cluster or opens its store.
+struct OpenedParts {
     authentication: AuthenticationSetup,
     security: SecuritySetup,
-    node: LocalNode,
-    /// `None` with `--disable-agent`.
-    runnable_node: Option<CheckedNode>,
     listener: TcpListener,
     /// `None` if the port is in use, which a single server can do without.
     peer_listener: Option<TcpListener>,
 }
 
-async fn check(
+async fn open_parts(
     options: &ServerOptions,
     settings: &StartSettings,
     shutdown: &Shutdown,
-) -> anyhow::Result<PreflightResults> {
+) -> anyhow::Result<OpenedParts> {
     if options.is_rehearsal {
         tracing::warn!("this is a rehearsal: it makes no backups, has no virtual IPs, and admits no other server");
     }
@@ -228,21 +231,7 @@ async fn check(
     let security = SecuritySetup::read(options, shutdown).await?;
     let exempt = settings.keeps_wireguard.then_some("--flannel-backend");
     reset::check_leftovers(&options.common.data_dir, &options.shared_settings(), exempt)?;
-    let node = local_node::describe(options)?;
-    node.proxies().install();
-    // Otherwise the machine may be in a new network, and only a running cluster can change the addresses.
-    let names_interface = options.virtual_addresses.vip_interface.is_some();
-    if names_interface || virtual_addresses::KEYS.iter().any(|key| settings.is_new(key)) {
-        virtual_addresses::check(settings.proposed.as_deref().unwrap_or(options), &node.ips).await?;
-    }
-    let runnable_node = match options.disable_agent {
-        true => None,
-        false => Some(CheckedNode::check(&node).await?),
-    };
-    if runnable_node.is_some() {
-        host::claim::claim_machine(&node.name, &options.common.data_dir)?;
-    }
     let listener = api_server::listen(options).await?;
     let peer_listener = open_store::listen(options).await?;
-    Ok(PreflightResults { authentication, security, node, runnable_node, listener, peer_listener })
+    Ok(OpenedParts { authentication, security, listener, peer_listener })
 }

@@ -1,25 +1,31 @@
 //! Root's way to a server, for diagnosis and repair. It needs no port, certificate, audit log or quorum.
 //!
-//! A running server has its API on a socket in the data directory. One that has failed leaves its error beside it.
+//! A running server has its API on a socket in the data directory. One that has failed leaves its error beside it, and the
+//! addresses of the other servers, which a damaged store no longer tells.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apimachinery::UserInfo;
 use client::Client;
 use component_base::http::{Body, BoxError, Handler, body, open_http1, serve_with_upgrades};
+use component_base::task::spawn_blocking;
 use component_base::{Shutdown, durable};
+use config::ServerOptions;
 use futures::FutureExt as _;
 use http::{Request, Response};
+use storage::Storage;
 use tokio::net::{UnixListener, UnixStream};
 use tower::Service as _;
 
 const SOCKET: &str = "admin.sock";
 const LAST_ERROR: &str = "last-error";
+const OTHER_SERVERS: &str = "server/last-known/other-servers";
 const USER: &str = "system:coracle-root";
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
@@ -110,7 +116,8 @@ pub async fn client(data_dir: &Path) -> io::Result<Client> {
 
 /// A refused first start leaves nothing behind, and a second process says nothing about the server that runs.
 pub(crate) async fn note_error(data_dir: &Path, error: &anyhow::Error) {
-    if data_dir.join("server/db/FORMAT").exists() && connect(data_dir).await.is_err() {
+    let has_run = ["server/db/FORMAT", OTHER_SERVERS].iter().any(|file| data_dir.join(file).exists());
+    if has_run && connect(data_dir).await.is_err() {
         // The disk may be the cause. The log has the error too.
         let _ = durable::write_private(&data_dir.join(LAST_ERROR), format!("{error:#}").as_bytes());
     }
@@ -119,6 +126,36 @@ pub(crate) async fn note_error(data_dir: &Path, error: &anyhow::Error) {
 /// Why the server in this directory has ended, unless it has served since.
 pub fn last_error(data_dir: &Path) -> Option<String> {
     fs::read_to_string(data_dir.join(LAST_ERROR)).ok()
+}
+
+/// Keeps the list of [`other_servers`] up to date. They are taken to have their API on the same port as this one.
+pub(crate) fn note_other_servers(options: &ServerOptions, storage: &Storage, shutdown: &Shutdown) {
+    let (file, port) = (options.common.data_dir.join(OTHER_SERVERS), options.api.https_listen_port);
+    let mut roster = storage.roster();
+    roster.mark_changed();
+    shutdown.spawn_until_triggered(async move {
+        while roster.changed().await.is_ok() {
+            let others = roster.borrow_and_update().others.clone();
+            let addresses = others.values().filter_map(|address| address.parse::<SocketAddr>().ok());
+            let text =
+                String::from_iter(addresses.map(|peer| format!("https://{}\n", SocketAddr::new(peer.ip(), port))));
+
+            let file = file.clone();
+            let write = move || {
+                if !fs::read_to_string(&file).is_ok_and(|known| known == text) {
+                    // The store reports a disk that refuses writes.
+                    let _ = file.parent().map(|directory| DirBuilder::new().mode(0o700).create(directory));
+                    let _ = durable::write_private(&file, text.as_bytes());
+                }
+            };
+            let _ = spawn_blocking(write).await;
+        }
+    });
+}
+
+/// The URLs of the cluster's other servers, from the last run of this one. Earlier versions leave none.
+pub fn other_servers(data_dir: &Path) -> Option<Vec<String>> {
+    Some(fs::read_to_string(data_dir.join(OTHER_SERVERS)).ok()?.lines().map(str::to_owned).collect())
 }
 
 #[cfg(test)]

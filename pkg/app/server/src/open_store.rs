@@ -26,7 +26,7 @@ pub async fn listen(options: &ServerOptions) -> anyhow::Result<Option<TcpListene
         Ok(listener) => Ok(Some(listener)),
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
             if member.cluster_init || member.server.is_some() {
-                bail!("port {} is in use by another process; stop it or give another --peer-port", address.port());
+                bail!(agent::start_check::port_in_use("peer-port", address.port()));
             }
             tracing::warn!(port = address.port(), "the peer port is in use; other servers cannot join (--peer-port)");
             Ok(None)

@@ -123,6 +123,12 @@ pub async fn find_at_vip(options: &mut ServerOptions, heartbeats: &Shutdown) -> 
     Ok(())
 }
 
+/// As in [`find_at_vip`], a URL of this very server names no cluster to join.
+pub fn forget_own_url(options: &mut ServerOptions) {
+    let (vip, port) = (options.virtual_addresses.vip, options.api.https_listen_port);
+    options.member.server.take_if(|url| vip.is_some_and(|vip| is_own(url, port, vip)));
+}
+
 /// `None` if the data or `--server` names the cluster.
 async fn role(options: &ServerOptions, vip: IpAddr) -> anyhow::Result<Option<SearchRole>> {
     let data_dir = &options.common.data_dir;

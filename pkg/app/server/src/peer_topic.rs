@@ -59,7 +59,15 @@ impl PeerTopic {
 
 /// All servers by name. The store of a single server may not have its name.
 pub async fn members(storage: &Storage, own_name: &str) -> Vec<Member> {
-    let mut members = storage.members().await;
+    named(storage.members().await, storage, own_name)
+}
+
+/// Like [`members`], with the view of the majority if this server is out of touch with it.
+pub async fn members_by_majority(storage: &Storage, own_name: &str) -> Vec<Member> {
+    named(storage.members_by_majority().await, storage, own_name)
+}
+
+fn named(mut members: Vec<Member>, storage: &Storage, own_name: &str) -> Vec<Member> {
     for own in members.iter_mut().filter(|member| member.id == storage.node_id()) {
         own_name.clone_into(&mut own.name);
     }

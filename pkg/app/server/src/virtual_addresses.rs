@@ -46,6 +46,16 @@ pub async fn check(options: &ServerOptions, node_ips: &PerFamily<IpAddr>) -> any
     found.map(drop).with_context(|| format!("{flag} {address}"))
 }
 
+/// Refuses the first and the last address of one of these IPv4 networks.
+pub fn check_is_of_host(vip: IpAddr, networks: &[(String, ipnet::IpNet)]) -> anyhow::Result<()> {
+    for (_, net) in networks.iter().filter(|(_, net)| vip.is_ipv4() && net.prefix_len() < 31) {
+        if [net.network(), net.broadcast()].contains(&vip) {
+            bail!("--vip {vip}: no machine of {} can have it", net.trunc());
+        }
+    }
+    Ok(())
+}
+
 /// The address by which the servers know each other on the link.
 pub fn first_address(options: &ServerOptions) -> Option<IpAddr> {
     let flags = &options.virtual_addresses;

@@ -7,7 +7,9 @@
 
 pub mod paths;
 pub mod problem;
+pub mod remedies;
 pub mod servers;
+pub mod service;
 pub mod snapshots;
 pub mod status;
 pub mod store;

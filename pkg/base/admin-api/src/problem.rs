@@ -51,8 +51,14 @@ impl Problem {
     pub fn of_clock(area: &str, machine: &str, ahead: i64, reference: &str) -> Option<Self> {
         let direction = if ahead > 0 { "ahead of" } else { "behind" };
         let message = format!("the clock of {machine} is {} s {direction} {reference}", ahead.unsigned_abs());
-        let remedy = "Run `timedatectl set-ntp true` on the machine with the wrong time.";
-        (ahead.unsigned_abs() > CLOCK_SECONDS_MAX).then(|| Self::new(area, WRONG_CLOCK, machine, message, remedy))
+        // The correction is relative, so it is right whenever it is typed.
+        let remedy = format!(
+            "Run `timedatectl set-ntp true` on {machine}. If it reaches no time server, and the other time is the right one, \
+             `date -s @$(($(date +%s) {} {}))` there corrects it once.",
+            if ahead > 0 { '-' } else { '+' },
+            ahead.unsigned_abs()
+        );
+        (ahead.unsigned_abs() > CLOCK_SECONDS_MAX).then(|| Self::new(area, WRONG_CLOCK, machine, message, &remedy))
     }
 
     #[must_use]
@@ -61,9 +67,10 @@ impl Problem {
     }
 }
 
+pub const CUT_OFF: &str = "ServerCutOff";
 pub const WRONG_CLOCK: &str = "WrongClock";
 /// More than the delay of a message between busy machines.
-const CLOCK_SECONDS_MAX: u64 = 30;
+pub const CLOCK_SECONDS_MAX: u64 = 30;
 
 /// The messages of the problems that fail `coracle status` without `--strict`.
 pub fn failures(problems: &[Problem]) -> Vec<&str> {

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::service::ServiceManager;
+
 /// The servers of the cluster, as the leader sees them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -18,6 +20,36 @@ pub struct ServerList {
     /// The server runs on the data of a rehearsal.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rehearsal: bool,
+    /// What starts the server that responds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_manager: Option<ServiceManager>,
+    /// The port of its API. Servers usually share it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_port: Option<u16>,
+    /// It looks for one only while it reaches no other server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link_fault: Option<LinkFault>,
+}
+
+impl ServerList {
+    /// The number of voters that must work together.
+    pub fn quorum(&self) -> usize {
+        self.members.iter().filter(|member| member.voter).count() / 2 + 1
+    }
+
+    /// A leader without a quorum is none.
+    pub fn has_leader(&self) -> bool {
+        self.members.iter().any(|member| member.leader)
+            && self.members.iter().filter(|member| member.voter && member.reachable).count() >= self.quorum()
+    }
+}
+
+/// A fault of a machine's own network that keeps it from all others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LinkFault {
+    pub cause: String,
+    pub remedy: String,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -32,6 +64,9 @@ pub struct ServerMember {
     pub non_voting: bool,
     pub leader: bool,
     pub reachable: bool,
+    /// Its machine answers, but refuses connections to the store. This is tried only without a leader.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refuses: bool,
     /// The time since its last response to the leader.
     pub silent_millis: Option<u64>,
     /// The index of its newest log entry.

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use crate::problem::{Problem, area, failures};
+use crate::problem::{CUT_OFF, Problem, area, failures};
+use crate::remedies;
 use crate::servers::{ServerList, ServerMember};
 use crate::snapshots::{BackupCheck, UNSAFE_RESTORE};
 use crate::store::{StoreMember, StoreReport};
@@ -56,16 +57,6 @@ pub enum BackupStatus {
 
 /// A single server may have no name in the store.
 pub const UNNAMED: &str = "(this server)";
-const STORE_REMEDY: &str =
-    "`coracle store status` has the details. See \"Health of the store\" in docs/reference/backup.md.";
-const START_REMEDY: &str =
-    "Start that machine, or run `systemctl restart coracle` on it; `coracle status` there says why it has stopped.";
-/// These commands write to the cluster, so they need a leader.
-const LOSS_REMEDY: &str = "If it is gone for good, run `coracle machine remove NAME`. Once it is off, \
-    `coracle recover --machine-is-off` starts the pods of its local volumes elsewhere, from their copies or backups.";
-const ADDRESS_REMEDY: &str =
-    "If servers have new addresses, run `coracle reconnect ADDRESS...` with them on this server.";
-const BACKUP_REMEDY: &str = "Remove the cause, then run `coracle backup now`. See docs/backup.md.";
 
 fn serialize_failures<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok, S::Error> {
     failures(problems).serialize(serializer)
@@ -76,7 +67,7 @@ fn server_problem(reason: &str, server: &str, message: String, remedy: &str) -> 
 }
 
 fn backup_problem(server: &str, message: String) -> Problem {
-    Problem::new(area::BACKUPS, "BackupFailing", server, message, BACKUP_REMEDY).failing_status()
+    Problem::new(area::BACKUPS, "BackupFailing", server, message, remedies::BACKUP).failing_status()
 }
 
 /// Servers send their warnings as plain texts, and all but one are about backups.
@@ -106,21 +97,21 @@ impl ServerStatus {
         matches!(self.role, "leader" | "voter")
     }
 
-    fn problem(&self, store: &StoreReport, has_leader: bool) -> Problem {
+    fn problem(&self, group: &ServerList, store: &StoreReport) -> Problem {
+        use remedies::{LOST_MACHINE, NEW_ADDRESSES, READ_LOG, START};
+
         // A single server may have no name in the store.
         let member = store.members.iter().find(|member| member.name == self.name || member.name.is_empty());
-        let (reason, remedies): (_, &[&str]) = match member.and_then(StoreMember::statistics) {
-            None if has_leader => ("ServerSilent", &[START_REMEDY, LOSS_REMEDY, ADDRESS_REMEDY]),
-            None => ("ServerSilent", &[START_REMEDY, ADDRESS_REMEDY]),
-            Some(own) if store.problem_of(&self.name, own).is_some() => ("StoreFailing", &[STORE_REMEDY]),
-            Some(_) => ("ServerNotReady", &["If this lasts, read that server's log: `journalctl --unit=coracle`."]),
+        let (reason, remedy) = match member.and_then(StoreMember::statistics) {
+            None if group.has_leader() => ("ServerSilent", [START, LOST_MACHINE, NEW_ADDRESSES].join(" ")),
+            None => ("ServerSilent", [START, NEW_ADDRESSES].join(" ")),
+            Some(own) if store.problem_of(&self.name, own).is_some() => {
+                ("StoreFailing", remedies::of_store(&self.name, own, group, store))
+            }
+            Some(_) => ("ServerNotReady", READ_LOG.to_owned()),
         };
-        server_problem(
-            reason,
-            &self.name,
-            format!("{}: {}", self.name, self.state),
-            &remedies.join(" ").replace("NAME", &self.name),
-        )
+        let message = format!("{}: {}", self.name, self.state);
+        server_problem(reason, &self.name, message, &remedy.replace("NAME", &self.name))
     }
 
     /// `doubt` is why the server may be unready although its own report is fine.
@@ -147,13 +138,57 @@ impl ServerStatus {
     }
 }
 
+fn no_leader(group: &ServerList, store: &StoreReport) -> Problem {
+    let message = match group.quorum() {
+        1 => "there is no leader: nothing can be written until the voting server is back".to_owned(),
+        quorum => format!("there is no leader: nothing can be written until {quorum} servers work together"),
+    };
+    let report_of = |member: &ServerMember| store.members.iter().find(|it| it.name == member.name)?.statistics();
+    let silent = group.members.iter().filter(|member| member.voter && report_of(member).is_none()).count();
+    let own = group.members.iter().find(|member| member.id == group.answered_by).and_then(report_of);
+    let is_sound = own.is_some_and(|own| own.problem.is_none() && own.disk_problem.is_none());
+    server_problem(
+        "NoLeader",
+        "",
+        message,
+        &remedies::without_leader(is_sound && (1..group.quorum()).contains(&silent)),
+    )
+}
+
+/// Puts the warnings of the server that responds before the problems of the servers. Most warnings repeat one of those.
+fn with_store_warnings(mut of_servers: Vec<Problem>, group: &ServerList, store: &StoreReport) -> Vec<Problem> {
+    let reports = || store.members.iter().filter_map(StoreMember::statistics);
+    let mut problems = Vec::new();
+    for warning in &group.warnings {
+        let problem = match reports().find(|own| own.full).filter(|_| warning.starts_with("the store is full")) {
+            Some(full) => {
+                // The quota is the cluster's, so no single server is at fault.
+                let remedy = remedies::of_full_store(full.quota_bytes);
+                of_servers.retain(|problem| problem.remedy != remedy);
+                server_problem("StoreFailing", "", warning.clone(), &remedy)
+            }
+            None => match of_servers.iter().find(|problem| is_about_state(problem, store)) {
+                Some(same) => Problem { message: warning.clone(), ..same.clone() },
+                None => server_problem("StoreFailing", "", warning.clone(), remedies::STORE_DETAILS),
+            },
+        };
+        problems.push(problem);
+    }
+    problems.append(&mut of_servers);
+    problems
+}
+
+/// Whether the problem is that of a server whose state is wrong.
+fn is_about_state(problem: &Problem, store: &StoreReport) -> bool {
+    let own = store.members.iter().find(|member| member.name == problem.subject).and_then(StoreMember::statistics);
+    problem.reason == "StoreFailing"
+        && (store.differing.contains(&problem.subject) || own.is_some_and(|own| own.problem.is_some()))
+}
+
 impl ClusterStatus {
     /// `group` and `store` are the answers of one server, and `ready` is the result of its `/readyz`.
     pub fn new(group: &ServerList, store: &StoreReport, ready: bool) -> Self {
-        let voters = || group.members.iter().filter(|member| member.voter);
-        let quorum = voters().count() / 2 + 1;
-        let has_leader = group.members.iter().any(|member| member.leader)
-            && voters().filter(|member| member.reachable).count() >= quorum;
+        let (quorum, has_leader) = (group.quorum(), group.has_leader());
         let doubt = |member: &ServerMember| match () {
             () if !has_leader => Some("waits for a majority"),
             () if role_of(member) == "learner" => Some("is joining"),
@@ -164,22 +199,14 @@ impl ClusterStatus {
         let mut servers: Vec<_> =
             group.members.iter().map(|member| ServerStatus::new(member, store, doubt(member))).collect();
         let serving = servers.iter().filter(|server| server.ready && server.votes()).count();
-        let of_store = |warning: &String| server_problem("StoreFailing", "", warning.clone(), STORE_REMEDY);
-        let mut problems: Vec<_> = group.warnings.iter().map(of_store).collect();
-        if !has_leader {
-            let message = match quorum {
-                1 => "there is no leader: nothing can be written until the voting server is back".to_owned(),
-                _ => format!("there is no leader: nothing can be written until {quorum} servers work together"),
-            };
-            let remedy =
-                "Start the other servers. If they are off for good, run `coracle server --cluster-reset` here.";
-            problems.push(server_problem("NoLeader", "", message, remedy));
-        }
         for server in &mut servers {
             server.may_stop = serving - usize::from(server.ready && server.votes()) >= quorum;
-            if !server.ready {
-                problems.push(server.problem(store, has_leader));
-            }
+        }
+
+        let of_servers = servers.iter().filter(|server| !server.ready).map(|server| server.problem(group, store));
+        let mut problems = with_store_warnings(of_servers.collect(), group, store);
+        if !has_leader {
+            problems.insert(0, no_leader(group, store));
         }
         for member in &store.members {
             let warnings = member.statistics().into_iter().flat_map(|own| &own.warnings);
@@ -251,6 +278,7 @@ impl fmt::Display for ClusterStatus {
             writeln!(f, "{voters} servers vote: that is no safer than {}. {advice}", voters - 1)?;
         }
         if voters == 1
+            && self.problems.iter().all(|problem| problem.reason != CUT_OFF)
             && let Some(voter) = self.servers.iter().find(|server| server.votes())
             && let Some(second) = self.servers.iter().find(|server| server.role == "non-voting")
         {
@@ -355,6 +383,52 @@ mod tests {
         let remedies = String::from_iter(report.problems.iter().map(|problem| &*problem.remedy));
         assert!(remedies.contains("--cluster-reset") && remedies.contains("coracle reconnect"), "{remedies}");
         assert!(!remedies.contains("machine remove") && !remedies.contains("coracle recover"), "{remedies}");
+    }
+
+    #[test]
+    fn no_reset_is_advised_while_the_others_may_have_a_quorum() {
+        let (mut group, mut store) = answers(&["a", "b", "c"]);
+        for other in [1, 2] {
+            (group["members"][other]["reachable"], store["members"][other]["reachable"]) = (json!(false), json!(false));
+        }
+        let problems = status(&group, &store, false).problems;
+        assert!(
+            problems[0].reason == "NoLeader" && problems.iter().all(|it| !it.remedy.contains("reset")),
+            "{problems:?}"
+        );
+    }
+
+    #[test]
+    fn a_fault_of_the_store_has_one_subject_and_its_own_remedy() {
+        let found = |change: fn(&mut Value), warnings: &[&str]| {
+            let (mut group, mut store) = answers(&["a", "b", "c"]);
+            (group["warnings"], group["apiPort"]) = (json!(warnings), json!(6443));
+            group["members"][0]["address"] = json!("192.0.2.1:2380");
+            change(&mut store);
+            let mut all =
+                Vec::from_iter(status(&group, &store, true).problems.into_iter().map(|it| (it.subject, it.remedy)));
+            all.dedup();
+            assert_eq!(all.len(), 1, "{all:?}");
+            format!("{}: {}", all[0].0, all[0].1)
+        };
+
+        let differs = found(|store| store["differing"] = json!(["b"]), &["the state of b differs"]);
+        assert!(
+            differs.starts_with("b: Run `coracle machine rejoin --server https://192.0.2.1:6443` on b"),
+            "{differs}"
+        );
+        let read_only = found(|store| store["members"][2]["diskProblem"] = json!("Read-only file system"), &[]);
+        assert!(read_only.starts_with("c: `dmesg` on c"), "{read_only}");
+        let no_space = found(|store| store["members"][2]["diskProblem"] = json!("No space left on device"), &[]);
+        assert!(no_space.starts_with("c: Free space on c"), "{no_space}");
+
+        let fill = |store: &mut Value| {
+            for own in store["members"].as_array_mut().unwrap() {
+                (own["full"], own["quotaBytes"]) = (json!(true), json!(12 << 20));
+            }
+        };
+        let full = found(fill, &["the store is full (--store-quota)"]);
+        assert!(full.starts_with(": Run `coracle settings set store-quota=24Mi`"), "{full}");
     }
 
     #[test]

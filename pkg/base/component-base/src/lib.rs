@@ -1,4 +1,4 @@
-//! Shared basics of every component: logging, metrics, version, clock, listeners, supervised tasks, back-off, rate
+//! Shared basics of every component: logging, lasting problems, metrics, version, clock, listeners, supervised tasks, back-off, rate
 //! limits, durable files, the table of mounts, unmounts, file watching, graceful shutdown, and an HTTP client and server.
 //!
 //! It must not know Kubernetes objects. Start reading at [`task`].
@@ -9,6 +9,7 @@ pub mod clock;
 pub mod durable;
 pub mod hash;
 pub mod http;
+pub mod lasting;
 mod listener;
 pub mod logging;
 pub mod metrics;

@@ -13,11 +13,17 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::lasting::ProblemKind;
 pub use crate::spawn::{Returning, spawn, spawn_blocking, spawn_in, spawn_returning};
 
 /// The first and the longest delay before a failed loop is restarted.
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(200);
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
+
+const LOOP_FAILS: ProblemKind = ProblemKind::repeating(
+    "ComponentFailing",
+    "Repair what the error names. The component starts again by itself, and leaves this list a minute later.",
+);
 
 /// A shutdown signal and the tasks to wait for. Clones share both.
 #[derive(Clone, Debug, Default)]
@@ -154,8 +160,15 @@ fn supervise_any(name: &'static str, shutdown: &Shutdown, end_limit: Duration, m
                 }
                 Some(Ok(Ok(()))) if stop.is_triggered() => return,
                 Some(Ok(Ok(()))) => tracing::warn!(task = name, "ended unexpectedly; restarting"),
-                Some(Ok(Err(error))) => tracing::error!(task = name, %error, "failed; restarting"),
-                Some(Err(_)) => tracing::error!(task = name, "panicked; restarting"),
+                Some(Ok(Err(error))) => {
+                    tracing::error!(task = name, %error, "failed; restarting");
+                    LOOP_FAILS.note(name, format_args!("its component {name:?} keeps failing: {error}"));
+                }
+                Some(Err(_)) => {
+                    tracing::error!(task = name, "panicked; restarting");
+                    LOOP_FAILS
+                        .note(name, format_args!("its component {name:?} keeps panicking; the log has the place"));
+                }
             }
             if started.elapsed() > RESTART_DELAY_MAX {
                 backoff.reset();

@@ -9,6 +9,9 @@ use crate::meta::{ObjectMeta, StringMap};
 /// A condition of a Service. Its message lists the addresses that a node with a pod answers for, separated by commas.
 pub const ANNOUNCED_LOCALLY: &str = "coracle.io/AnnouncedLocally";
 
+/// The EndpointSlices of the gateway's Service have this label while the setting of that name is on. Agents follow it.
+pub const INGRESS_ON_AGENTS: &str = "coracle.io/ingress-on-agents";
+
 /// The annotations that matter here. Others can be large.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]

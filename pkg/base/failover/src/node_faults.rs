@@ -42,12 +42,19 @@ pub const NETWORK_POLICIES_OUTDATED: &str = "NetworkPoliciesOutdated";
 pub const UPSTREAM_DNS_UNAVAILABLE: &str = "UpstreamDNSUnavailable";
 pub const SERVICE_PROXY_UNAVAILABLE: &str = "ServiceProxyUnavailable";
 pub const KUBELET_UNREACHABLE: &str = "KubeletUnreachable";
+pub const INGRESS_NOT_FORWARDED: &str = "IngressNotForwarded";
 pub const DUPLICATE_MACHINE: &str = "DuplicateMachine";
 pub const RUNTIME_UNRESPONSIVE: &str = "RuntimeUnresponsive";
 pub const DISK_UNWRITABLE: &str = "DiskUnwritable";
 pub const PODS_CANNOT_START: &str = "PodsCannotStart";
 pub const PODS_UNREACHABLE: &str = "PodsUnreachable";
 pub const PODS_CANNOT_REACH_SERVICES: &str = "PodsCannotReachServices";
+pub const PODS_CANNOT_REACH_OUTSIDE: &str = "PodsCannotReachOutside";
+/// An agent's part of `component_base::lasting`.
+pub const COMPONENT_FAILING: &str = "ComponentFailing";
+
+/// A POST to this path of a kubelet makes it try the start of a pod. The answer is the cause of a failure, or null.
+pub const START_CHECK_PATH: &str = "/startCheck";
 
 /// The reasons of a condition whose status is `Unknown`.
 pub const CHECK_OFF: &str = "Disabled";
@@ -75,7 +82,7 @@ const fn machine(condition: &'static str, new_pods: NewPods, remedy: &'static st
     NodeFault { condition, is_network: false, new_pods, remedy }
 }
 
-const CHECK_CONFIG: &str = "Run `coracle check-config` on that machine, and read its log.";
+const CHECK_CONFIG: &str = "Run `coracle check-config` on NAME, and read `journalctl --unit=UNIT --lines=50`.";
 const FIND_NETWORK_CHANGE: &str = "Undo the last change of that machine's firewall, routes or sysctls; the node notices that by \
     itself. To see its rules, run `nft list ruleset && ip rule && ip route` there.";
 
@@ -91,7 +98,11 @@ pub const ALL: &[NodeFault] = &[
         NewPods::Unaffected,
         "If both machines run, open that port between them, in both directions.",
     ),
-    network(POD_MTU_TOO_LARGE, NewPods::Unaffected, "Run `coracle settings set pod-mtu=SIZE`, or repair the path."),
+    network(
+        POD_MTU_TOO_LARGE,
+        NewPods::Unaffected,
+        "Repair the path, or run `coracle settings set pod-mtu=SIZE`. All pods then send smaller packets, and keep running.",
+    ),
     network(
         ADDRESS_CONFLICT,
         NewPods::Unaffected,
@@ -113,13 +124,21 @@ pub const ALL: &[NodeFault] = &[
     network(
         UPSTREAM_DNS_UNAVAILABLE,
         NewPods::Unaffected,
-        "Name a working DNS server in that file, and allow port 53 to it. Without any, set `resolv-conf: /dev/null`.",
+        "Allow port 53 to those servers, or name a working one in that file; the node notices that by itself. If another program \
+         writes the file, give Coracle its own on NAME: `mkdir -p /etc/coracle/config.yaml.d && echo 'nameserver ADDRESS' \
+         >/etc/coracle/resolv.conf && echo 'resolv-conf: /etc/coracle/resolv.conf' >/etc/coracle/config.yaml.d/resolv-conf.yaml`. \
+         Then run `systemctl restart UNIT`; pods keep running. Without any DNS server, set `resolv-conf: /dev/null`.",
     ),
     network(SERVICE_PROXY_UNAVAILABLE, NewPods::PreferOthers, CHECK_CONFIG),
     network(
         KUBELET_UNREACHABLE,
         NewPods::Unaffected,
         "Open that port for the servers. `nft list ruleset` on NAME shows its rules.",
+    ),
+    network(
+        INGRESS_NOT_FORWARDED,
+        NewPods::Unaffected,
+        "Let NAME reach ports 80 and 443 of the servers. `nft list ruleset` on each machine shows its rules.",
     ),
     machine(
         DUPLICATE_MACHINE,
@@ -129,7 +148,8 @@ pub const ALL: &[NodeFault] = &[
     machine(
         RUNTIME_UNRESPONSIVE,
         NewPods::StayAway,
-        "Check that machine's disk and load, then run `pkill -9 -x containerd` there. It starts again, and containers keep running.",
+        "Check that machine's disk and load, then run `kill -9 $(cat /run/coracle/containerd/containerd.pid)` there. \
+         containerd starts again, and containers keep running. With `container-runtime-endpoint`, restart that runtime instead.",
     ),
     machine(
         DISK_UNWRITABLE,
@@ -144,6 +164,9 @@ pub const ALL: &[NodeFault] = &[
     ),
     network(PODS_UNREACHABLE, NewPods::StayAway, FIND_NETWORK_CHANGE),
     network(PODS_CANNOT_REACH_SERVICES, NewPods::PreferOthers, FIND_NETWORK_CHANGE),
+    // Most pods need no way out, and some machines lack it on purpose.
+    network(PODS_CANNOT_REACH_OUTSIDE, NewPods::Unaffected, FIND_NETWORK_CHANGE),
+    machine(COMPONENT_FAILING, NewPods::Unaffected, "Repair what the error names."),
 ];
 
 /// The faults that the node has, with their conditions.

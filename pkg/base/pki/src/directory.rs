@@ -18,10 +18,11 @@ use crate::usage::{self, CertificateUsage, RENEW_BEFORE};
 
 /// A whole set as JSON, while its files are written. After a crash, the next start writes them again.
 const PENDING: &str = "keys.pending";
-const REMEDY_CA: &str = "move the whole directory away to create a new CA; all kubeconfigs and joined nodes then \
-                         need new credentials";
+const REMEDY_CA: &str = "run `coracle machine rejoin` if the cluster has other servers. On the only server, move the whole \
+    directory away to create a new CA; all kubeconfigs and joined nodes then need new credentials";
 const REMEDY_LEAF: &str = "delete both files, and new ones are created";
-const REMEDY_SERVICE: &str = "delete it to create a new key; all ServiceAccount tokens then become invalid";
+const REMEDY_SERVICE: &str = "run `coracle machine rejoin` if the cluster has other servers. On the only server, delete it \
+    to create a new key; all ServiceAccount tokens then become invalid";
 
 /// Reads the shared keys, and creates those that are missing.
 pub(crate) fn load_or_create(dir: &Path) -> Result<KeySet, Error> {

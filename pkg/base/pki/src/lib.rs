@@ -25,6 +25,7 @@ mod provider;
 pub mod renewal;
 mod roots;
 mod secrets;
+mod signed;
 mod store;
 pub mod tls;
 mod token;

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::file::certificates_pem;
 use crate::machine_roots::MachineRoots;
 
-static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
+pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| crate::provider::provider().signature_verification_algorithms);
 
 /// A set of CAs. Clones share it.

@@ -36,6 +36,10 @@ impl TlsIdentity {
         Ok(())
     }
 
+    pub(crate) fn current(&self) -> Arc<CertifiedKey> {
+        self.0.load_full()
+    }
+
     /// The current certificate.
     pub fn certificate(&self) -> Option<CertificateDer<'static>> {
         self.0.load().cert.first().cloned()

@@ -52,6 +52,11 @@ impl JoinToken {
         Ok(Self { ca_hash, user: user.to_owned(), secret: secret.to_owned() })
     }
 
+    /// The value of another setting, for a message. Somebody may have put a token there by mistake.
+    pub fn hide_in(value: &str) -> &str {
+        if value.contains("K10") && value.contains("::") { "(a join token)" } else { value }
+    }
+
     /// Whether the token's hash, if it has one, matches this CA file.
     pub fn trusts(&self, ca_pem: &str) -> bool {
         self.ca_hash.as_ref().is_none_or(|hash| *hash == fingerprint(ca_pem.as_bytes()))

@@ -56,11 +56,13 @@ fn judge(Chart { metadata: ChartMeta { namespace, name, deletion_timestamp }, st
         }
         None => find("Ready", "False").map(|_| ("ChartNotReady", "Helm has not succeeded yet"))?,
     };
+    let edit = format!("`coracle kubectl edit helmchart -n {namespace} {name}`");
     let remedy = match &*status.job_name {
-        "" => format!("Correct it: `coracle kubectl edit helmchart -n {namespace} {name}`."),
+        "" => format!("Correct it: {edit}."),
         job => format!(
             "If this lasts, run `coracle kubectl describe pod -n {namespace} -l job-name={job}`. If the pod has started, \
-             `coracle kubectl logs -n {namespace} job/{job}` shows Helm's output."
+             `coracle kubectl logs -n {namespace} job/{job}` shows Helm's output. Helm runs again after a correction \
+             with {edit}, or in its manifest if it has one."
         ),
     };
     let subject = format!("{namespace}/{name}");

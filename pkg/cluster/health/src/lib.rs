@@ -3,10 +3,15 @@
 //! It reads the API and writes nothing. It must not know flags or the terminal. Start reading at [`check`], then [`verdicts`].
 
 mod charts;
+mod clocks;
+mod managers;
+mod next_pods;
 mod nodes;
 mod outage;
 mod recoveries;
 mod request;
+mod shared_faults;
+mod standpoint;
 mod verdict;
 mod volumes;
 
@@ -21,17 +26,18 @@ use cluster_settings::SettingsReport;
 use futures::future::BoxFuture;
 use volume_plan::{ClusterFacts, survey};
 
+use crate::managers::OperatingSystems;
 pub use crate::nodes::{NodeCount, open_port_remedy};
-pub use crate::outage::ServerOutage;
+pub use crate::outage::{OtherServers, ServerOutage};
 pub use crate::recoveries::unfinished_recovery;
 use crate::request::{CheckError, get, in_time};
 pub use crate::verdict::{Verdict, verdicts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckDepth {
-    /// Reads the bucket and the nodes' disks now.
+    /// Reads the bucket and the nodes' disks now, and lets each node try the start of a pod.
     Fresh,
-    /// Takes the servers' latest look at both, because a bucket may charge for each request.
+    /// Takes the servers' latest look at them, because a bucket may charge for each request.
     Routine,
 }
 
@@ -49,6 +55,7 @@ pub struct ClusterHealth {
     pub coverage: Option<Coverage>,
     /// The workloads that still have not run since a recovery. The caller may store this shorter list.
     pub still_awaited: AwaitedWorkloads,
+    systems: OperatingSystems,
 }
 
 /// Fails only if the server does not describe itself. Any other check that cannot run is a problem in the list.
@@ -63,17 +70,21 @@ pub fn check(client: &Client, depth: CheckDepth) -> BoxFuture<'_, kube::Result<C
         let mut status = ClusterStatus::new(&servers, &store?, is_ready).with_backups(backups);
         for problem in status.problems.iter_mut().filter(|problem| problem.subject == UNNAMED) {
             problem.subject.clone_from(&servers.node_name);
+            problem.remedy = problem.remedy.replace(UNNAMED, &servers.node_name);
         }
 
         let mut health = ClusterHealth { status, ..ClusterHealth::default() };
         health.add(area::SERVERS, "the servers' ports, clocks and certificates", of_servers);
         if is_ready {
-            health.check_objects(client, depth).await;
+            health.check_objects(client, &servers, depth).await;
         } else {
             // Without a quorum, the lists would only wait.
             health.add(area::NODES, "nodes, volumes and charts", Err(CheckError::NotReady));
             health.add_settings(in_time(get(client, SETTINGS_PATH)).await);
         }
+
+        standpoint::correct(&mut health.status.problems, &servers);
+        managers::fit_remedies(&mut health.status.problems, &servers, &health.systems);
         Ok(health)
     })
 }
@@ -83,7 +94,10 @@ impl ClusterHealth {
         self.status.problems.extend(found.unwrap_or_else(|why| vec![why.problem(area, what)]));
     }
 
-    async fn check_objects(&mut self, client: &Client, depth: CheckDepth) {
+    async fn check_objects(&mut self, client: &Client, servers: &ServerList, depth: CheckDepth) {
+        // A single server may have no name in the store.
+        let others = servers.members.iter().filter(|member| member.id != servers.answered_by);
+        let names = Vec::from_iter(others.map(|member| &*member.name).chain([&*servers.node_name]));
         let servers_agree = self.status.problems.iter().all(|problem| problem.reason != WRONG_CLOCK);
         let volumes = async {
             match depth {
@@ -92,7 +106,7 @@ impl ClusterHealth {
             }
         };
         let (nodes, volumes, settings, charts) = tokio::join!(
-            in_time(nodes::check(client, servers_agree)),
+            in_time(nodes::check(client, &names, servers_agree, depth)),
             volumes,
             in_time(get::<SettingsReport>(client, SETTINGS_PATH)),
             in_time(charts::check(client)),
@@ -101,6 +115,7 @@ impl ClusterHealth {
         let of_nodes = nodes.map(|found| {
             self.nodes = Some(found.count);
             self.checks_off = found.checks_off;
+            self.systems = found.systems;
             found.problems
         });
         self.add(area::NODES, "the nodes", of_nodes);

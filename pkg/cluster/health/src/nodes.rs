@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 
 use admin_api::problem::{Problem, area};
+use admin_api::remedies::LOST_MACHINE;
 use client::{Api, Cached as _, Client};
 use failover::node_faults::{
     self, CHECK_NOT_RUN, DNS_STAND_INS_UNREACHABLE, PEERS_UNREACHABLE, POD_NETWORK_UNAVAILABLE,
-    POD_NETWORK_UNREACHABLE, PODS_CANNOT_REACH_SERVICES, PODS_CANNOT_START, PODS_UNREACHABLE,
+    POD_NETWORK_UNREACHABLE, PODS_CANNOT_REACH_OUTSIDE, PODS_CANNOT_REACH_SERVICES, PODS_CANNOT_START,
+    PODS_UNREACHABLE,
 };
 use failover::pod_network;
 use failover::suspicion::{PLANNED, is_server, is_silent, is_suspected, taint_value};
@@ -15,16 +17,21 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::api::ListParams;
 use serde::Serialize;
 
+use crate::managers::OperatingSystems;
+use crate::{CheckDepth, clocks, next_pods, shared_faults};
+
 const READ_LOG: &str = "Read the log on NAME: `journalctl --unit=UNIT --lines=50`.";
-const ABSENCE_REMEDY: &str = "Start that machine, or run `systemctl restart UNIT` on it. It must reach a server's API port, \
-    TCP 6443 by default. If it is gone for good, run `coracle machine remove NAME`. Once it is off, \
-    `coracle recover --machine-is-off` starts the pods of its local volumes elsewhere, from their copies or backups.";
+const START: &str = "Start that machine, or run `systemctl restart UNIT` on it. It must reach a server's API port, TCP 6443 by default.";
 const NAMED_MAX: usize = 5;
 
 /// Kubernetes' conditions that are true for a fault, with their areas and remedies.
 const PRESSURES: [(&str, &str, &str); 4] = [
     ("MemoryPressure", area::NODES, "Free memory on NAME. `ps -eo rss,pid,comm --sort=-rss | head` shows who has it."),
-    ("DiskPressure", area::NODES, "Free disk space on NAME, for example with `coracle image prune`."),
+    (
+        "DiskPressure",
+        area::NODES,
+        "Free disk space on NAME, for example with `coracle image prune`, which removes only images that it can pull again.",
+    ),
     (
         "PIDPressure",
         area::NODES,
@@ -38,16 +45,18 @@ const PRESSURES: [(&str, &str, &str); 4] = [
 ];
 
 /// The conditions that are false once their check has passed, with what it tries.
-const RESULTS: [(&str, &str); 3] = [
+const RESULTS: [(&str, &str); 4] = [
     (PODS_CANNOT_START, "starts of pods"),
     (PODS_UNREACHABLE, "traffic between pods"),
     (PODS_CANNOT_REACH_SERVICES, "the pods' way to the API and DNS"),
+    (PODS_CANNOT_REACH_OUTSIDE, "the pods' way out"),
 ];
 
 pub struct NodeFindings {
     pub count: NodeCount,
     pub problems: Vec<Problem>,
     pub checks_off: Vec<String>,
+    pub systems: OperatingSystems,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -58,23 +67,43 @@ pub struct NodeCount {
 }
 
 /// A node's clock is compared with that of one server, which proves nothing unless the `servers_agree`.
-pub async fn check(client: &Client, servers_agree: bool) -> kube::Result<NodeFindings> {
+pub async fn check(
+    client: &Client,
+    servers: &[&str],
+    servers_agree: bool,
+    depth: CheckDepth,
+) -> kube::Result<NodeFindings> {
     let all = ListParams::default();
-    let nodes = Api::<Node>::all(client.clone()).list(&all).await?.items;
+    let mut nodes = Api::<Node>::all(client.clone()).list(&all).await?.items;
+    if depth == CheckDepth::Fresh {
+        next_pods::try_on(client, &mut nodes).await;
+    }
     let leases = Api::<Lease>::namespaced(client.clone(), "kube-node-lease").list(&all).await?.items;
     let leases: HashMap<&str, &Lease> = leases.iter().map(|lease| (lease.name(), lease)).collect();
+
+    let leads = nodes.iter().filter_map(|node| Some((node.name(), clocks::lead_of(leases.get(node.name())?)?)));
+    let mut wrong_clocks = if servers_agree { clocks::judge(&Vec::from_iter(leads), servers) } else { Vec::new() };
 
     let mut count = NodeCount { total: nodes.len(), with_problems: 0 };
     let mut problems = Vec::new();
     for node in &nodes {
         let mut own = judge(node);
-        if servers_agree {
-            own.extend(leases.get(node.name()).and_then(|lease| wrong_clock(lease)));
-        }
+        own.extend(wrong_clocks.extract_if(.., |problem| problem.subject == node.name()));
         count.with_problems += usize::from(!own.is_empty());
         problems.extend(own);
     }
-    Ok(NodeFindings { count, problems, checks_off: checks_off(&nodes) })
+    shared_faults::merge(&mut problems, nodes.len());
+    // A server need not have a node.
+    problems.extend(wrong_clocks);
+
+    let system =
+        |node: &Node| Some((node.name().to_owned(), node.status.as_ref()?.node_info.as_ref()?.os_image.clone()));
+    Ok(NodeFindings {
+        count,
+        problems,
+        checks_off: checks_off(&nodes),
+        systems: nodes.iter().filter_map(system).collect(),
+    })
 }
 
 /// `port` is as in "UDP 8472". The firewall may be anywhere on the way, so the commands may not be enough.
@@ -149,8 +178,14 @@ fn judge(node: &Node) -> Vec<Problem> {
         Problem::new(area, reason, name, format!("node {name}: {cause}"), &remedy)
     };
 
+    let absence_remedy = format!("{START} {LOST_MACHINE}");
     if taint_value(node) == Some(PLANNED) {
-        return vec![problem(area::NODES, "Away", "it was cordoned or shut down, and does not answer", ABSENCE_REMEDY)];
+        return vec![problem(
+            area::NODES,
+            "Away",
+            "it was cordoned or shut down, and does not answer",
+            &absence_remedy,
+        )];
     }
 
     // The other conditions of a silent node are old.
@@ -160,7 +195,7 @@ fn judge(node: &Node) -> Vec<Problem> {
             area::NODES,
             "NoHeartbeat",
             &format!("its heartbeats do not arrive{pings}"),
-            ABSENCE_REMEDY,
+            &absence_remedy,
         )];
     };
 
@@ -196,19 +231,9 @@ fn judge(node: &Node) -> Vec<Problem> {
         }
     }
     if is_silent(node) && !lacks_own_end && !node_faults::has(node, POD_NETWORK_UNREACHABLE) {
-        problems.push(problem(area::NODES, "Suspected", "most servers get no answer to their pings", ABSENCE_REMEDY));
+        problems.push(problem(area::NODES, "Suspected", "most servers get no answer to their pings", &absence_remedy));
     }
     problems
-}
-
-/// A heartbeat has two times: the node wrote one, and the server noted the other with the field's manager.
-fn wrong_clock(lease: &Lease) -> Option<Problem> {
-    let sent = lease.spec.as_ref()?.renew_time.as_ref()?.0;
-    let mut managers = lease.metadata.managed_fields.iter().flatten();
-    let renewer =
-        managers.find(|it| it.fields_v1.as_ref().is_some_and(|it| it.0["f:spec"]["f:renewTime"].is_object()))?;
-    let ahead = sent.duration_since(renewer.time.as_ref()?.0).as_secs();
-    Problem::of_clock(area::NODES, lease.name(), ahead, "the servers' clocks")
 }
 
 #[cfg(test)]
@@ -255,7 +280,7 @@ mod tests {
         let off = node("Unknown", node_faults::CHECK_OFF);
         assert_eq!(
             checks_off(&off),
-            ["a: starts of pods, traffic between pods, the pods' way to the API and DNS (why)"]
+            ["a: starts of pods, traffic between pods, the pods' way to the API and DNS, the pods' way out (why)"]
         );
         assert!(matches!(&judge(&off[0])[..], [only] if only.remedy.contains("Open UDP 51820")));
 
@@ -264,22 +289,5 @@ mod tests {
             "node a: starts of pods cannot be checked: why"
         );
         assert_eq!(checks_off(&[Node::default(), Node::default()]).len(), 1);
-    }
-
-    #[test]
-    fn only_the_write_of_a_heartbeat_shows_a_clock() {
-        let message = |sent: &str| {
-            let managers = json!([
-                {"time": "2027-01-01T15:00:00Z", "fieldsV1": {"f:metadata": {}}},
-                {"time": "2027-01-01T12:00:00Z", "fieldsV1": {"f:spec": {"f:renewTime": {}}}},
-            ]);
-            let lease = json!({"metadata": {"name": "a", "managedFields": managers}, "spec": {"renewTime": sent}});
-            wrong_clock(&from_value(lease).unwrap()).map(|problem| problem.message)
-        };
-        assert_eq!(message("2027-01-01T11:59:50.000000Z"), None);
-        assert_eq!(
-            message("2027-01-01T11:50:00.000000Z").unwrap(),
-            "the clock of a is 600 s behind the servers' clocks"
-        );
     }
 }

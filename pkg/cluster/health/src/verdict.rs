@@ -4,13 +4,14 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
-use admin_api::problem::{Problem, WRONG_CLOCK, area};
+use admin_api::problem::{CUT_OFF, Problem, WRONG_CLOCK, area};
 use failover::node_faults as faults;
 use serde::Serialize;
 
 /// The deepest comes first: each can bring about later ones.
 const CAUSES: &[&str] = &[
     "ServerFailed",
+    CUT_OFF,
     "ServerOutdated",
     faults::DUPLICATE_MACHINE,
     "AuditLogFailing",
@@ -29,6 +30,7 @@ const CAUSES: &[&str] = &[
     faults::ADDRESS_CONFLICT,
     faults::POD_NETWORK_UNAVAILABLE,
     "NetworkUnavailable",
+    "RuntimeNotStarting",
     "NotReady",
     "DiskPressure",
     "MemoryPressure",
@@ -38,11 +40,13 @@ const CAUSES: &[&str] = &[
     faults::PODS_UNREACHABLE,
     faults::SERVICE_PROXY_UNAVAILABLE,
     faults::DNS_UNAVAILABLE,
+    faults::PODS_CANNOT_REACH_OUTSIDE,
     faults::PODS_CANNOT_START,
 ];
 /// These explain little, or harm least. Reasons in neither list rank between the two.
 const SYMPTOMS: &[&str] = &[
     "IngressUnreachable",
+    "VirtualIPUnreachable",
     faults::PEERS_UNREACHABLE,
     faults::PODS_CANNOT_REACH_SERVICES,
     faults::DNS_STAND_INS_UNREACHABLE,
@@ -58,7 +62,7 @@ const SYMPTOMS: &[&str] = &[
 ];
 /// A node reports these about the way to others, so the fault can be at either end.
 const ABOUT_PEERS: [&str; 2] = [faults::PEERS_UNREACHABLE, faults::DNS_STAND_INS_UNREACHABLE];
-const ABSENCES: [&str; 4] = ["ServerSilent", "Away", "NoHeartbeat", "Suspected"];
+const ABSENCES: [&str; 5] = [CUT_OFF, "ServerSilent", "Away", "NoHeartbeat", "Suspected"];
 
 #[derive(Debug, Serialize)]
 pub struct Verdict {
@@ -102,8 +106,20 @@ pub fn verdicts(problems: &[Problem]) -> Vec<Verdict> {
 fn conclude(subject: &str, mut evidence: Vec<Problem>) -> Option<Verdict> {
     let fails_status = evidence.iter().any(|problem| problem.fails_status);
     let (deepest, _) = evidence.iter().enumerate().min_by_key(|(_, it)| (rank(&it.reason), it.subject != subject))?;
-    let cause = Problem { subject: subject.to_owned(), fails_status, ..evidence.remove(deepest) };
+    let mut cause = Problem { subject: subject.to_owned(), fails_status, ..evidence.remove(deepest) };
+    if ABSENCES.contains(&&*cause.reason) && evidence.iter().any(|seen| is_narrow_path_to(subject, seen)) {
+        cause.message.push_str(", but small packets reach it: its link drops large ones");
+        cause.remedy = format!(
+            "Give the switch port or the tunnel of {subject} the MTU that `ip link` shows there, or lower the MTU of that \
+             interface. It then catches up by itself, and nothing is lost."
+        );
+    }
     Some(Verdict { cause, evidence })
+}
+
+/// Such a machine runs, but its own connections hang at their first large packet. A smaller `pod-mtu` does not help them.
+fn is_narrow_path_to(machine: &str, problem: &Problem) -> bool {
+    problem.reason == faults::POD_MTU_TOO_LARGE && peers_in(problem) == [machine]
 }
 
 fn rank(reason: &str) -> usize {
@@ -144,6 +160,10 @@ fn suspects(problems: &[Problem]) -> HashMap<&str, Suspicion> {
 
 /// Nodes of all versions write each peer as `NAME (ADDRESS)`.
 fn peers_in(problem: &Problem) -> Vec<&str> {
+    if problem.reason == faults::POD_MTU_TOO_LARGE {
+        // This one has "… pass to NAME and back".
+        return Vec::from_iter(problem.message.split_once(" and back").and_then(|(start, _)| start.rsplit(' ').next()));
+    }
     if !ABOUT_PEERS.contains(&&*problem.reason) {
         return Vec::new();
     }
@@ -196,6 +216,24 @@ mod tests {
         assert_eq!(judge(&["c:PeersUnreachable from a (x, y), b (x, y)"]), ["c:PeersUnreachable+0"]);
         let mutual = ["b:PeersUnreachable from a (x)", "a:PeersUnreachable from b (x)"];
         assert_eq!(judge(&mutual), ["a:PeersUnreachable+1"]);
+    }
+
+    #[test]
+    fn narrow_paths_point_at_their_common_end() {
+        let lines =
+            ["a:PodMTUTooLarge to c and back", "b:PodMTUTooLarge to c and back", "c:PodMTUTooLarge to a and back"];
+        assert_eq!(judge(&lines), ["c:PodMTUTooLarge+2"]);
+    }
+
+    #[test]
+    fn a_silent_machine_that_answers_small_packets_needs_no_restart() {
+        let problem =
+            |subject, reason, message: &str| Problem::new("", reason, subject, message.to_owned(), "Restart it.");
+        let found = verdicts(&[
+            problem("c", "ServerSilent", "c: does not answer"),
+            problem("a", faults::POD_MTU_TOO_LARGE, "only small packets pass to c and back"),
+        ]);
+        assert!(matches!(&found[..], [it] if it.cause.remedy.contains("the tunnel of c the MTU")), "{found:?}");
     }
 
     #[test]

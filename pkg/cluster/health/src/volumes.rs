@@ -1,8 +1,10 @@
 //! The problems of local volumes and their copies.
 
 use admin_api::problem::{Problem, area};
+use client::ObjectKey;
 use volume_plan::{ClusterFacts, survey};
 
+use crate::outage::first_command;
 use crate::request::CheckError;
 
 /// Takes the result of a [`survey`].
@@ -23,19 +25,34 @@ pub fn judge(found: kube::Result<(ClusterFacts, Vec<String>)>) -> (ClusterFacts,
     }
     let observed: Vec<_> = facts.volumes.iter().map(|volume| survey::observed(&facts, volume)).collect();
     for (node, message) in survey::nodes_that_went_back(&observed) {
-        let remedy = "Run one of these commands on a server. See docs/reference/volumes.md.";
+        let remedy = "Run `coracle recover` on a server; it shows which writes each PVC would lose, and asks first. Keeping \
+            the older data loses the writes since then. See docs/reference/volumes.md.";
         problems.push(Problem::new(area::VOLUMES, "VolumeAtRisk", node, message, remedy).failing_status());
     }
     for volume in observed.iter().filter(|volume| !survey::has_gone_back(volume)) {
         let claim = &volume.claim;
-        let remedy = format!(
-            "`coracle kubectl describe pvc -n {} {}` has the details. See docs/reference/volumes.md.",
-            claim.namespace, claim.name
-        );
         for message in survey::problems(&facts, volume) {
+            let remedy = remedy_for(claim, &message);
             let problem = Problem::new(area::VOLUMES, "VolumeAtRisk", &claim.to_string(), message, &remedy);
             problems.push(problem.failing_status());
         }
     }
     (facts, problems)
+}
+
+/// The messages also stand in the conditions of a PVC, so they name their commands themselves.
+fn remedy_for(claim: &ObjectKey, message: &str) -> String {
+    let step = match first_command(message) {
+        Some("coracle recover") => {
+            "If its disk is only not mounted, or its machine can return, bring that back, which loses nothing. Otherwise run \
+             `coracle recover`; it shows which writes each PVC would lose, and asks first."
+        }
+        Some(_) => "Choose among the commands of this message.",
+        None if message.contains(" backup") => "Remove the cause, then run `coracle backup now`.",
+        None => "Repair the node or the disk at fault; the next copy follows by itself.",
+    };
+    format!(
+        "{step} `coracle kubectl describe pvc -n {} {}` has the details. See docs/reference/volumes.md.",
+        claim.namespace, claim.name
+    )
 }

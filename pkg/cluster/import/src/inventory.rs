@@ -79,7 +79,7 @@ impl Inventory {
     }
 
     /// `plural` has the group of a custom resource: `helmcharts.helm.cattle.io`.
-    pub(crate) fn of(&self, plural: &str) -> &[Value] {
+    pub fn of(&self, plural: &str) -> &[Value] {
         let is_it = |resource: &ResourceType| match plural.split_once('.') {
             Some((plural, group)) => resource.plural == plural && group_of(&resource.api_version) == group,
             None => resource.plural == plural && !resource.is_custom,
@@ -87,7 +87,7 @@ impl Inventory {
         self.resources.iter().find(|(resource, _)| is_it(resource)).map_or(&[], |(_, objects)| objects)
     }
 
-    pub(crate) fn get(&self, plural: &str, namespace: &str, name: &str) -> Option<&Value> {
+    pub fn get(&self, plural: &str, namespace: &str, name: &str) -> Option<&Value> {
         self.of(plural).iter().find(|object| object.namespace() == namespace && object.name() == name)
     }
 }

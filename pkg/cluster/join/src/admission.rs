@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use pki::{JoinToken, Leaf, TlsIdentity};
 
 use crate::cluster_client::ClusterClient;
+use crate::cluster_client::parse;
 use crate::cluster_directory::ClusterDirectory;
 use crate::error::{Error, LockoutReason, ServerProblem, TokenProblem};
 use crate::node_certificate::{NodeCertificate, unix_now};
@@ -132,10 +133,6 @@ impl NodeAdmission {
             other => Error::Node { node: self.certificate.node.clone(), cause: Box::new(other) },
         })
     }
-}
-
-pub(crate) fn parse(token: &str) -> Result<JoinToken, Error> {
-    JoinToken::parse(token).map_err(|why| Error::Token(TokenProblem::Form(why)))
 }
 
 /// Refuses a cluster whose version or clock does not fit this agent.

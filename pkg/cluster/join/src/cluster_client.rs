@@ -24,6 +24,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Anything larger is not a certificate file.
 const AUTHORITY_BYTES_MAX: usize = 64 << 10;
 
+pub(crate) fn parse(token: &str) -> Result<JoinToken, Error> {
+    JoinToken::parse(token).map_err(|why| Error::Token(TokenProblem::Form(why)))
+}
+
+fn address_in(url: &str) -> Result<String, Error> {
+    server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))
+}
+
 /// A cluster that this machine joins.
 #[derive(Clone)]
 pub struct ClusterClient {
@@ -42,8 +50,8 @@ impl ClusterClient {
     /// token. The list of servers is kept in `servers_file`.
     pub fn find<'a>(url: &'a str, token: &'a str, servers_file: Option<PathBuf>) -> BoxFuture<'a, Result<Self, Error>> {
         Box::pin(async move {
-            let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
-            let token = JoinToken::parse(token).map_err(|why| Error::Token(TokenProblem::Form(why)))?;
+            let address = address_in(url)?;
+            let token = parse(token)?;
             let servers = ServerList::new(&address, servers_file);
             let tls = pki::tls::unverified_client()?.with_no_client_auth();
             let unverified = ServerBalancer::new(servers.clone(), tls).client(USER_AGENT);
@@ -69,9 +77,15 @@ impl ClusterClient {
         })
     }
 
+    /// Refuses a URL or a token that no cluster could accept. It asks nobody.
+    pub fn check_form(url: Option<&str>, token: Option<&str>) -> Result<(), Error> {
+        url.map(address_in).transpose()?;
+        token.map(parse).transpose().map(drop)
+    }
+
     /// Connects to a cluster that this machine joined earlier, whose CA it knows.
     pub fn known(url: &str, servers_file: Option<PathBuf>, ca_pem: String) -> Result<Self, Error> {
-        let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
+        let address = address_in(url)?;
         Ok(Self {
             servers: ServerList::new(&address, servers_file),
             roots: roots_of(&ca_pem)?,

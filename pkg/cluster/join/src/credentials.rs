@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use client::Client;
 use component_base::clock;
+use component_base::lasting::ProblemKind;
 use pki::{Roots, TlsIdentity};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
@@ -73,6 +74,7 @@ impl NodeCredentials {
             }
             match self.check(&client).await {
                 Ok(time) => {
+                    NOT_RENEWED.end("client");
                     rejections.mark_unchanged();
                     self.admission.note_held_token();
                     wait = self.until_next_check(time).saturating_sub(PAUSE);
@@ -129,11 +131,17 @@ impl NodeCredentials {
     }
 }
 
+pub(crate) const NOT_RENEWED: ProblemKind = ProblemKind::repeating(
+    "CertificateNotRenewed",
+    "Repair what the error names, before the certificate expires. The node keeps trying.",
+);
+
 fn report(error: &Error) {
     // The client has logged that.
     if matches!(error, Error::Server { problem: ServerProblem::Unreachable(_), .. }) {
         return;
     }
+    NOT_RENEWED.note("client", format_args!("it cannot check or renew its certificate: {error}"));
     // Another number of seconds is no news.
     if !client::should_log(error.to_string().replace(char::is_numeric, "")) {
         return;

@@ -85,7 +85,9 @@ pub enum ServerProblem {
     NotCoracle,
     #[error("{0}")]
     Refusal(String),
-    #[error("its certificate is not valid at this machine's time; set the clock (timedatectl set-ntp true)")]
+    #[error(
+        "its certificate is not valid at this machine's time; set the clock (with systemd: timedatectl set-ntp true)"
+    )]
     Clock,
     #[error("its certificate is not from the cluster that the token is for")]
     Certificate,
@@ -122,7 +124,7 @@ pub enum TokenProblem {
 
 impl Error {
     pub(crate) fn server(url: &str, problem: ServerProblem) -> Self {
-        Self::Server { url: url.to_owned(), problem }
+        Self::Server { url: pki::JoinToken::hide_in(url).to_owned(), problem }
     }
 
     pub(crate) fn file(path: &Path, cause: io::Error) -> Self {

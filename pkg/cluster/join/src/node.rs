@@ -16,8 +16,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub use crate::admission::ReadToken;
-use crate::admission::{CredentialVerdict, NodeAdmission, checked, parse};
+use crate::admission::{CredentialVerdict, NodeAdmission, checked};
 use crate::cluster_client::ClusterClient;
+use crate::cluster_client::parse;
 use crate::cluster_directory::ClusterDirectory;
 use crate::credentials::{NodeCredentials, ServerTime};
 use crate::error::{Error, LockoutReason, TokenProblem};

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use component_base::durable;
 use serde::{Deserialize, Serialize};
 
-use crate::admission::parse;
+use crate::cluster_client::parse;
 use crate::cluster_directory::ClusterDirectory;
 use crate::error::Error;
 use crate::protocol::ClusterTimeline;

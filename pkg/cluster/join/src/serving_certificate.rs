@@ -79,7 +79,13 @@ impl ServingCertRenewal {
             }
             if wait.is_zero() {
                 wait_for_addresses(&self.certificate, &self.client).await?;
-                if let Err(error) = self.certificate.renew(&self.client, &self.identity).await
+                let renewed = self.certificate.renew(&self.client, &self.identity).await;
+                crate::credentials::NOT_RENEWED.follow(
+                    "kubelet",
+                    "it cannot renew its kubelet's certificate",
+                    &renewed,
+                );
+                if let Err(error) = renewed
                     && client::should_log("serving certificate")
                 {
                     tracing::warn!(error = error.to_string(), "cannot renew the kubelet's certificate, retrying");

@@ -112,7 +112,15 @@ impl Members {
 
     /// Lists the members by name and whether each can be reached: as the leader says or, without a leader, by connecting.
     pub async fn list(&self) -> Vec<(Member, bool)> {
-        let mut members = self.storage.members().await;
+        self.with_reachability(self.storage.members().await).await
+    }
+
+    /// Like [`Self::list`], with the view of the majority if this server is out of touch with it.
+    pub async fn list_by_majority(&self) -> Vec<(Member, bool)> {
+        self.with_reachability(self.storage.members_by_majority().await).await
+    }
+
+    async fn with_reachability(&self, mut members: Vec<Member>) -> Vec<(Member, bool)> {
         let own = self.storage.node_id();
         // The store orders them by their random ids.
         members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -154,7 +162,9 @@ fn check(request: &KeysRequest, own: &SharedSettings, known: &JoiningServerInfo,
         .map_err(|error| error.to_string())?;
     let skew = now.abs_diff(request.time);
     if skew > CLOCK_SKEW_MAX {
-        return Err(format!("the clocks of the two servers differ by {skew} s; set them (timedatectl set-ntp true)"));
+        return Err(format!(
+            "the clocks of the two servers differ by {skew} s; set them (with systemd: timedatectl set-ntp true)"
+        ));
     }
     let mut differing = settings::differences(own, &request.settings);
     differing.extend(settings::agent_token_difference(known.agent_token.as_deref(), request.agent_token.as_deref()));

@@ -76,6 +76,19 @@ pub fn repair_bridge(options: &NodeNetworkOptions) -> Result<(), Error> {
     write_conflist(options)
 }
 
+/// Puts back the plugin and the configuration if somebody has deleted them. Another plugin may have renamed ours on purpose,
+/// so only an empty directory gets it again.
+pub fn restore_files(options: &NodeNetworkOptions) -> Result<(), Error> {
+    if !options.bin_dir.join(PLUGIN).exists() {
+        install_plugins(&options.bin_dir)?;
+    }
+    let is_empty = || fs::read_dir(&options.conf_dir).map_or(true, |mut files| files.next().is_none());
+    if !options.conf_dir.join(CONFLIST).exists() && is_empty() {
+        write_conflist(options)?;
+    }
+    Ok(())
+}
+
 /// Sets those sysctls of the machine and the bridge that have another value.
 pub fn set_sysctls(options: &NodeNetworkOptions) -> Result<(), Error> {
     options.pod_cidrs.families().try_for_each(sysctl::forward)?;

@@ -41,7 +41,8 @@ use std::process::ExitCode;
 
 pub use error::Error;
 pub use host::{
-    CONFLIST, NodeNetworkOptions, configure, configure_for_trial, has_other_plugins, repair_bridge, set_sysctls,
+    CONFLIST, NodeNetworkOptions, configure, configure_for_trial, has_other_plugins, repair_bridge, restore_files,
+    set_sysctls,
 };
 pub use install::{PLUGIN, replace_loopback_link};
 pub use ruleset::watched_rules;

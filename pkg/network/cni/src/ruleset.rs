@@ -14,10 +14,10 @@ pub const GUARD: &str = "ip coracle_cni guard-loopback";
 /// [`crate::configure`]: some kernels have no table for bridges.
 pub fn watched_rules(families: impl Iterator<Item = Family>) -> Vec<String> {
     let of_family = |family| match family {
-        Family::V4 => GUARD.to_owned(),
-        Family::V6 => format!("ip6 {TABLE}"),
+        Family::V4 => vec![GUARD.to_owned(), format!("ip {TABLE} postrouting")],
+        Family::V6 => vec![format!("ip6 {TABLE} postrouting")],
     };
-    families.map(of_family).chain(between_pods::is_in_force().then(|| between_pods::TABLE.to_owned())).collect()
+    families.flat_map(of_family).chain(between_pods::is_in_force().then(|| between_pods::TABLE.to_owned())).collect()
 }
 
 /// The script for the table of one family, which is recreated so that no old rules remain. `pods` is the node's own

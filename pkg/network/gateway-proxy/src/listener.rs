@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use component_base::Shutdown;
-use component_base::http::{ConnectionActivity, ConnectionSlots, TrackedBody, WriteTimeoutSocket};
+use component_base::http::{ConnectionActivity, ConnectionSlot, ConnectionSlots, TrackedBody, WriteTimeoutSocket};
 use http::{Request, StatusCode};
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 
 use crate::connection::{CONNECTION_WINDOW, HEADER_LINES_MAX, HEADERS_MAX, STREAM_WINDOW, watch_over};
+use crate::from_agents::GreetingError;
 use crate::origin::ClientConnection;
 use crate::proxy::Proxy;
 use crate::rule::Rule;
@@ -36,11 +37,13 @@ const CONNECTIONS_MAX: usize = 10_000;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// Time for the head of an HTTP/1 request, which is also how long a connection may be idle. Load balancers in front
 /// close theirs after 60 s.
-const HEAD_LIMIT: Duration = Duration::from_secs(75);
+pub(crate) const HEAD_LIMIT: Duration = Duration::from_secs(75);
 /// How long a client may stop reading a response.
 const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// How long open requests may take after shutdown is requested.
 pub const DRAIN_LIMIT: Duration = Duration::from_secs(8);
+/// At a shutdown, the time for clients that are just connecting to send their request.
+pub const LAST_REQUESTS: Duration = Duration::from_millis(500);
 
 pub struct Listener(pub TcpListener);
 
@@ -74,11 +77,14 @@ impl Listener {
         Ok(Self(socket.listen(BACKLOG)?))
     }
 
-    /// Listens on a port of all addresses, those of IPv6 included where the machine has it.
-    pub fn bind_all(port: u16) -> io::Result<Self> {
-        match Self::bind((Ipv6Addr::UNSPECIFIED, port).into()) {
+    /// `0.0.0.0` stands for all addresses, those of IPv6 included where the machine has it.
+    pub fn bind_all(address: SocketAddr) -> io::Result<Self> {
+        if address.ip() != Ipv4Addr::UNSPECIFIED {
+            return Self::bind(address);
+        }
+        match Self::bind((Ipv6Addr::UNSPECIFIED, address.port()).into()) {
             Err(error) if !matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied) => {
-                Self::bind((Ipv4Addr::UNSPECIFIED, port).into())
+                Self::bind(address)
             }
             bound => bound,
         }
@@ -86,16 +92,19 @@ impl Listener {
 
     /// Accepts connections until `stop`. Their doors end them, and open requests go on for a while.
     pub async fn serve(self, proxy: Arc<Proxy>, listener_handles: Arc<ArcSwap<ListenerHandles>>, stop: Shutdown) {
-        let slots = ConnectionSlots::new(CONNECTIONS_MAX);
         let server = Arc::new(ListenerState { proxy, listener_handles, http1: http1(), http2: http2() });
+        self.accept(&stop, |stream, client, slot| {
+            let server = server.clone();
+            stop.spawn(async move { slot.hold(server.run(stream, client, &slot.activity)).await });
+        })
+        .await;
+    }
+
+    pub(crate) async fn accept(self, stop: &Shutdown, start: impl Fn(TcpStream, SocketAddr, ConnectionSlot)) {
+        let slots = ConnectionSlots::new(CONNECTIONS_MAX);
         while let Some(accepted) = stop.race(self.0.accept()).await {
             match accepted.map(|(stream, client)| (stream, client, slots.take(STALL_LIMIT))) {
-                Ok((stream, client, Some(slot))) => {
-                    let server = server.clone();
-                    stop.spawn(async move {
-                        slot.hold(server.run(stream, client, &slot.activity)).await;
-                    });
-                }
+                Ok((stream, client, Some(slot))) => start(stream, client, slot),
                 Ok((_, client, None)) => tracing::warn!(%client, "too many connections; refusing another"),
                 // Too many open files: the listener recovers when some are closed.
                 Err(error) => {
@@ -143,16 +152,8 @@ impl ListenerState {
         };
         watch_over(&stream);
         let mut origin = ClientConnection::new(client.ip(), site, listener_handle.tls.is_some());
-        if ranges::contains(&self.proxy.trusted_proxies.by_protocol, origin.client) {
-            let reading = tokio::time::timeout(HANDSHAKE_LIMIT, proxy_protocol::read(&mut stream, &mut origin));
-            let Some(Ok(outcome)) = listener_handle.stop.race(reading).await else { return };
-            if let Err(error) = outcome {
-                // Health checks connect and leave.
-                if error.kind() == ErrorKind::Other && client::should_log("PROXY protocol") {
-                    tracing::warn!(proxy = %origin.client, %error, "refusing a connection from an address in --proxy-protocol-from");
-                }
-                return;
-            }
+        if self.find_client(&mut stream, &mut origin, &listener_handle.stop).await.is_none() {
+            return;
         }
         if let Some(hosts) = listener_handle.tls.as_ref().and_then(|_| self.proxy.passthrough_hosts(&site)) {
             let peeking = tokio::time::timeout(HANDSHAKE_LIMIT, passthrough::peek_server_name(&stream));
@@ -197,6 +198,30 @@ impl ListenerState {
         }
     }
 
+    /// Reads what an agent, and then a proxy in front of it, say about the client. `None` ends the connection.
+    async fn find_client(&self, stream: &mut TcpStream, origin: &mut ClientConnection, stop: &Shutdown) -> Option<()> {
+        if let Some(agents) = &self.proxy.agents {
+            let reading = tokio::time::timeout(HEAD_LIMIT, agents.admit(stream, origin));
+            if let Err(error) = stop.race(reading).await?.ok()? {
+                if !matches!(error, GreetingError::Io(_)) && client::should_log("greeting of an agent") {
+                    tracing::warn!(from = %origin.client, %error, "refusing a connection that claims to come from an agent");
+                }
+                return None;
+            }
+        }
+        if ranges::contains(&self.proxy.trusted_proxies.by_protocol, origin.client) {
+            let reading = tokio::time::timeout(HANDSHAKE_LIMIT, proxy_protocol::read(stream, origin));
+            if let Err(error) = stop.race(reading).await?.ok()? {
+                // Health checks connect and leave.
+                if error.kind() == ErrorKind::Other && client::should_log("PROXY protocol") {
+                    tracing::warn!(proxy = %origin.client, %error, "refusing a connection from an address in --proxy-protocol-from");
+                }
+                return None;
+            }
+        }
+        Some(())
+    }
+
     async fn serve<S>(
         &self,
         stream: S,
@@ -208,6 +233,7 @@ impl ListenerState {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
+        let agent = origin.agent_departure.clone();
         // All threads would contend for the proxy's own reference count.
         let shared = Arc::new((self.proxy.clone(), origin));
         let has_head = Notify::new();
@@ -230,12 +256,12 @@ impl ListenerState {
         let stream = TokioIo::new(stream);
         if is_http2 {
             let connection = pin!(self.http2.serve_connection(stream, service));
-            listener_handle.drive(connection, http2::Connection::graceful_shutdown, activity).await
+            listener_handle.drive(connection, http2::Connection::graceful_shutdown, activity, agent).await
         } else {
             let connection = pin!(self.http1.serve_connection(stream, service).with_upgrades());
             let finish = http1::UpgradeableConnection::graceful_shutdown;
             tokio::select! {
-                ended = listener_handle.drive(connection, finish, activity) => ended,
+                ended = listener_handle.drive(connection, finish, activity, agent) => ended,
                 Err(_) = tokio::time::timeout(HEAD_LIMIT, has_head.notified()) => Ok(()),
             }
         }
@@ -243,12 +269,13 @@ impl ListenerState {
 }
 
 impl ListenerHandle {
-    /// Serves requests until the client disconnects or is idle, or the door closes, after which running requests may finish.
+    /// Serves requests until the client disconnects or is idle, or the door closes or its agent stops, after which running requests may finish.
     async fn drive<C: Future<Output = hyper::Result<()>> + Send>(
         &self,
         connection: Pin<&mut C>,
         finish: impl Fn(Pin<&mut C>),
         activity: &ConnectionActivity,
+        agent_departure: Option<Shutdown>,
     ) -> hyper::Result<()> {
         // Each poll takes the lock of its signal, so connections do not share one.
         let stop = self.stop.child();
@@ -256,8 +283,14 @@ impl ListenerHandle {
             stop.triggered().await;
             tokio::time::sleep(DRAIN_LIMIT).await;
         };
+        let end = async {
+            let Some(departure) = agent_departure.map(|signal| signal.child()) else { return stop.triggered().await };
+            if stop.race(departure.triggered()).await.is_some() {
+                tokio::time::sleep(LAST_REQUESTS).await;
+            }
+        };
         tokio::select! {
-            ended = activity.drive(connection, finish, HEAD_LIMIT, stop.triggered()) => ended.unwrap_or(Ok(())),
+            ended = activity.drive(connection, finish, HEAD_LIMIT, end) => ended.unwrap_or(Ok(())),
             () = drained => Ok(()),
         }
     }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use component_base::Shutdown;
 use http::HeaderValue;
 
 use crate::site::ListenerAddress;
@@ -22,12 +23,23 @@ pub struct ClientConnection {
     pub site: ListenerAddress,
     /// The host that the gateway was asked for in the TLS handshake.
     pub server_name: Option<Arc<str>>,
+    /// If an agent forwards the connection, the signal that it is about to stop.
+    pub agent_departure: Option<Shutdown>,
 }
 
 impl ClientConnection {
     pub fn new(peer: IpAddr, site: ListenerAddress, is_tls: bool) -> Self {
         let client = peer.to_canonical();
-        Self { client, is_anonymous: false, is_tls, port: site.port, forwarded_host: None, site, server_name: None }
+        Self {
+            client,
+            is_anonymous: false,
+            is_tls,
+            port: site.port,
+            forwarded_host: None,
+            site,
+            server_name: None,
+            agent_departure: None,
+        }
     }
 
     pub fn scheme(&self) -> &'static str {

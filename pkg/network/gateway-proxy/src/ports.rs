@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::proxy::Proxy;
 use crate::site::{ListenerAddress, ListenerHandle, ListenerHandles};
 
 /// The kernel does not tell when another program leaves a port.
-const RETRY: Duration = Duration::from_secs(10);
+pub const RETRY: Duration = Duration::from_secs(10);
 
 /// A socket that accepts connections.
 struct ListeningSocket {
@@ -100,8 +100,7 @@ impl ListeningPorts {
 
     fn open(&mut self, address: SocketAddr) {
         let bound = match address.ip() {
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Listener::bind_all(address.port()),
-            ip if ip == self.address => Listener::bind(address),
+            ip if ip == self.address => Listener::bind_all(address),
             // Only one server has the address.
             _ => Listener::bind_early(address),
         };

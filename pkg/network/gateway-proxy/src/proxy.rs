@@ -32,6 +32,7 @@ use crate::client_limits::RequestPermit;
 use crate::dialer::SourceIdentity;
 use crate::filters::Redirect;
 use crate::filters::cors::is_preflight;
+use crate::from_agents::AgentGate;
 use crate::headers::{is_grpc, remove_hop_by_hop, wanted_upgrade};
 use crate::origin::ClientConnection;
 use crate::refusal::RequestRefusal;
@@ -104,6 +105,8 @@ type Outcome = Result<Response<ResponseBody>, RequestRefusal>;
 pub struct Proxy {
     pub identity: Arc<SourceIdentity>,
     pub trusted_proxies: TrustedProxies,
+    /// `None` unless agents forward their ports.
+    pub agents: Option<AgentGate>,
     routes: ArcSwap<Routes>,
     /// `TOKEN.THUMBPRINT` by host.
     challenge_answers: parking_lot::RwLock<BTreeMap<String, String>>,
@@ -126,6 +129,7 @@ impl Proxy {
             transport: Arc::new(BackendTransport::new(identity.clone())),
             identity,
             trusted_proxies,
+            agents: None,
             peers,
             is_leaving: AtomicBool::new(false),
             shutdown,
@@ -166,7 +170,8 @@ impl Proxy {
         let is_http1 = request.version() < Version::HTTP_2;
         let outcome = self.respond(request, origin, is_grpc).await;
         let mut response = outcome.unwrap_or_else(|refusal| refusal.response(is_grpc));
-        if is_http1 && self.is_leaving.load(Ordering::Relaxed) {
+        let is_agent_leaving = origin.agent_departure.as_ref().is_some_and(Shutdown::is_triggered);
+        if is_http1 && (is_agent_leaving || self.is_leaving.load(Ordering::Relaxed)) {
             response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
         }
         if is_head { response.map(|_| ResponseBody::default()) } else { response }

@@ -11,6 +11,10 @@ pub const TLS_ACME: &str = "kubernetes.io/tls-acme";
 /// Its value names a resolver of Traefik. Any name means the cluster's CA.
 pub const CERT_RESOLVER: &str = "traefik.ingress.kubernetes.io/router.tls.certresolver";
 
+pub fn has_tls_acme(annotations: &BTreeMap<String, String>) -> bool {
+    annotations.get(TLS_ACME).and_then(|value| flag(value.trim())) == Some(true)
+}
+
 pub fn names_resolver(annotations: &BTreeMap<String, String>) -> bool {
     annotations.iter().any(|(key, value)| key.eq_ignore_ascii_case(CERT_RESOLVER) && !value.trim().is_empty())
 }
@@ -34,8 +38,7 @@ impl<'a> CertificateUser<'a> {
     /// Whether it asks Coracle for certificates.
     pub fn asks(self) -> bool {
         let annotations = &self.metadata.annotations;
-        annotations.get(TLS_ACME).and_then(|value| flag(value.trim())) == Some(true)
-            || (self.kind == AskerKind::Ingress && names_resolver(annotations))
+        has_tls_acme(annotations) || (self.kind == AskerKind::Ingress && names_resolver(annotations))
     }
 
     pub fn names_cert_manager(self) -> bool {
@@ -43,10 +46,10 @@ impl<'a> CertificateUser<'a> {
         keys.any(|key| key.split('/').next().is_some_and(|domain| domain.ends_with("cert-manager.io")))
     }
 
-    /// The Event for a value such as `yes`, which cert-manager does not take either.
-    pub fn find_unreadable_wish(self) -> Option<EventNotice> {
+    /// The complaint about a value such as `yes`, which cert-manager does not take either.
+    pub fn find_unreadable_wish(self) -> Option<String> {
         let value = self.metadata.annotations.get(TLS_ACME).filter(|value| flag(value.trim()).is_none())?;
-        Some(EventNotice::NoCertificate(format!("{TLS_ACME} must be \"true\" or \"false\", not {value:?}")))
+        Some(format!("{TLS_ACME} must be \"true\" or \"false\", not {value:?}"))
     }
 
     pub fn report(self, findings: &mut PendingNotices, notices: impl IntoIterator<Item = EventNotice>) {

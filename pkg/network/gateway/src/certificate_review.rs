@@ -96,7 +96,7 @@ fn is_reported_by(request: &CertificateRequest, host: &str, served: Option<&Serv
 impl CertificateReview<'_> {
     pub fn run(&self, findings: &mut PendingNotices) -> ReviewedCertificates {
         let view = ClientView::new(self);
-        let JudgedWishes { requests, refused_hosts, notices } =
+        let JudgedWishes { requests, refused_hosts, unfilled, notices } =
             self.wishes.judge(self.mode, |host| view.has_other_certificate(host));
         for (user, notice) in notices {
             user.report(findings, [notice]);
@@ -120,9 +120,9 @@ impl CertificateReview<'_> {
         let challenge_rights = self.served.owners.challenge_rights(&ordered.into_keys().collect());
         self.report_ingresses(&requests, &challenge_rights, findings);
         for gateway in self.gateways {
-            gateway.user.report(findings, gateway.user.find_unreadable_wish());
+            gateway.user.report(findings, gateway.user.find_unreadable_wish().map(EventNotice::NoCertificate));
         }
-        ReviewedCertificates { requests, faults: faults.describe(), challenge_rights }
+        ReviewedCertificates { requests, faults: faults.describe(&unfilled), challenge_rights }
     }
 
     fn report_ingresses(
@@ -139,7 +139,8 @@ impl CertificateReview<'_> {
             hosts.retain(|(_, secret)| !ordered.contains(secret) || (self.find_secret)(secret).is_some());
             let faults = hosts.iter().filter_map(|(host, secret)| self.cache.find_fault(secret, host));
             findings.add(ingress, faults.map(EventNotice::BadCertificate));
-            findings.add(ingress, CertificateUser::ingress(&ingress.metadata).find_unreadable_wish());
+            let unreadable = CertificateUser::ingress(&ingress.metadata).find_unreadable_wish();
+            findings.add(ingress, unreadable.map(EventNotice::NoCertificate));
 
             for claim in PathClaim::of_paths(ingress).filter(PathClaim::is_challenge) {
                 let path = claim.location().text;

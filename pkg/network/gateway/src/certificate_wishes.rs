@@ -175,6 +175,8 @@ pub struct JudgedWishes<'a> {
     pub requests: CertificateRequests,
     /// The hosts of `requests.refused`.
     pub refused_hosts: HashSet<String>,
+    /// Why Coracle does not fill a Secret that is not left to cert-manager, with the remedy.
+    pub unfilled: HashMap<ObjectKey, String>,
     pub notices: Vec<(CertificateUser<'a>, EventNotice)>,
 }
 
@@ -233,12 +235,17 @@ impl<'a> CertificateWishes<'a> {
         let mut judged = JudgedWishes::default();
         for (wish, refusal) in refusals {
             let is_served = has_other_certificate(&wish.host);
-            if is_served && matches!(refusal, WishRefusal::LeftToCertManager) {
+            let is_left = matches!(refusal, WishRefusal::LeftToCertManager);
+            if is_served && is_left {
                 continue;
             }
 
             let (message, remedy) = (refusal.message(wish), refusal.remedy(wish));
-            judged.notices.push((wish.user, EventNotice::NoCertificate(format!("{message}. {remedy}"))));
+            let text = format!("{message}. {remedy}");
+            if !is_left {
+                judged.unfilled.entry(wish.secret.clone()).or_insert_with(|| text.clone());
+            }
+            judged.notices.push((wish.user, EventNotice::NoCertificate(text)));
             let is_problem = matches!(mode, AcmeMode::On(_)) && refusal.is_problem(wish);
             if is_problem && !is_served && !wanted_hosts.contains(&wish.host) {
                 let CertificateUser { kind, metadata } = wish.user;

@@ -66,6 +66,8 @@ pub struct Destinations {
     pub servers: Store<Node>,
     pub pod_ranges: Vec<IpNet>,
     pub virtual_address: Option<IpAddr>,
+    /// Whether the ports of all nodes lead to the gateway.
+    pub is_on_agents: bool,
     /// Most clusters have no such reference, and need no memory for them.
     pub indices: OnceLock<DestinationIndices>,
 }
@@ -108,7 +110,7 @@ impl Destinations {
         let ip = address.ip().to_canonical();
         let is_backend = used != ReferenceUse::Authentication;
         // A request would come back with a server's address, which address lists may admit.
-        if is_backend && [HTTP_PORT, HTTPS_PORT].contains(&address.port()) && self.is_of_server(ip) {
+        if is_backend && [HTTP_PORT, HTTPS_PORT].contains(&address.port()) && self.is_of_gateway(address) {
             return Some(format!("{address} is the Ingress controller itself"));
         }
 

@@ -1,4 +1,4 @@
-//! Where new connections go while this server restarts.
+//! Where new connections go while this machine's Coracle restarts.
 //!
 //! The kernel passes them to another server's gateway. Where that is not possible it drops their first packet, which
 //! clients repeat, instead of refusing them. The rules expire by themselves if no next process removes them.
@@ -22,15 +22,18 @@ const SECONDS: u32 = 60;
 /// The time for another gateway to accept a connection.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
-/// Another server sees this one's address instead of the client's. So if the gateway `needs_addresses` to decide whom it
-/// admits or trusts, connections wait.
-pub async fn begin(config: &Config, sites: &[ListenerAddress], needs_addresses: bool) {
-    let mut others = Vec::new();
-    if !needs_addresses {
-        let (v4, v6) = tokio::join!(find_other(config, sites, Family::V4), find_other(config, sites, Family::V6));
-        others.extend(v4.into_iter().chain(v6));
-    }
-    match nft::apply(&script(config.address, sites, &others)).await {
+/// The addresses of the other servers with a gateway.
+pub fn other_servers(config: &Config) -> Vec<IpAddr> {
+    let nodes = config.informers.get::<Node>(own_service::gateway_nodes()).store().list();
+    nodes.iter().filter(|node| node.metadata.name != config.node).flat_map(|node| node.internal_addresses()).collect()
+}
+
+/// `bound` is the address that this machine listens on. One of `servers` would see this machine's address instead of the
+/// client's. So give none if the gateway needs that to decide whom it admits or trusts; connections then wait.
+pub async fn begin(bound: IpAddr, sites: &[ListenerAddress], servers: &[IpAddr]) {
+    let (v4, v6) = tokio::join!(find_other(servers, sites, Family::V4), find_other(servers, sites, Family::V6));
+    let others = Vec::from_iter(v4.into_iter().chain(v6));
+    match nft::apply(&script(bound, sites, &others)).await {
         Ok(()) if others.is_empty() => {
             tracing::info!("new connections to the Ingress controller wait for its next start")
         }
@@ -47,16 +50,12 @@ pub async fn end() {
 }
 
 /// The other server whose gateway answers first.
-async fn find_other(config: &Config, sites: &[ListenerAddress], family: Family) -> Option<IpAddr> {
+async fn find_other(servers: &[IpAddr], sites: &[ListenerAddress], family: Family) -> Option<IpAddr> {
     let port = sites.iter().find(|site| site.own.is_none())?.port;
-    let nodes = config.informers.get::<Node>(own_service::gateway_nodes()).store().list();
     let mut attempts = FuturesUnordered::new();
-    for node in nodes.iter().filter(|node| node.metadata.name != config.node) {
-        let addresses = node.internal_addresses();
-        for address in addresses.filter(|address| address.family() == family) {
-            let connecting = timeout(ANSWER_LIMIT, TcpStream::connect(SocketAddr::new(address, port)));
-            attempts.push(async move { matches!(connecting.await, Ok(Ok(_))).then_some(address) });
-        }
+    for &address in servers.iter().filter(|address| address.family() == family) {
+        let connecting = timeout(ANSWER_LIMIT, TcpStream::connect(SocketAddr::new(address, port)));
+        attempts.push(async move { matches!(connecting.await, Ok(Ok(_))).then_some(address) });
     }
     loop {
         if let Some(address) = attempts.next().await? {

@@ -2,7 +2,7 @@
 //!
 //! It must not know how objects are stored, nor how pods get their network. Start reading at [`compile`] (pure:
 //! Ingresses → table) and [`gateway_api`], then [`sync`], which keeps the table current. [`gateway_proxy`] handles the
-//! requests.
+//! requests. [`on_agents`] forwards the ports of agents to it.
 //!
 //! Requests read an immutable table that is replaced as a whole. A table names its backends, and their endpoints are
 //! replaced separately: a new pod costs nothing for the routes. Services, EndpointSlices and Secrets are followed, and
@@ -33,6 +33,7 @@ mod ingress_certificates;
 mod ingress_routes;
 mod ingress_rules;
 mod isolation;
+mod on_agents;
 mod own_service;
 mod path_routes;
 mod removed_controllers;
@@ -51,13 +52,14 @@ mod writes;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use acme::CertificateRequests;
-use client::{Client, Informers};
+use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
+use component_helpers::nodes::Node;
 use futures::future::BoxFuture;
+use gateway_proxy::from_agents::AgentGate;
 use gateway_proxy::ports::ListeningPorts;
 use gateway_proxy::proxy::Proxy;
 use gateway_proxy::{HTTP_PORT, HTTPS_PORT, dialer, listener};
@@ -67,15 +69,14 @@ use tokio::sync::watch;
 pub use crate::annotations::{AnnotationProblem, check_annotations};
 pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
+pub use crate::on_agents::{AgentConfig, run_on_agent};
+use crate::own_service::ServiceReach;
 pub use crate::own_service::{ABSENCE_LABEL, gateway_nodes};
 pub use crate::served_certificates::CertificateFault;
-pub use crate::service_state::{PortState, unserved_ingresses};
+pub use crate::service_state::{PortState, explain_closed_port, unserved_ingresses};
 use crate::sync::{IngressPorts, RouteController};
 pub use gateway_proxy::ranges::parse_range;
 pub use gateway_proxy::trusted_proxies::TrustedProxies;
-
-/// At a shutdown, the time for clients that are just connecting to send their request.
-const LAST_REQUESTS: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub struct Config {
@@ -96,6 +97,8 @@ pub struct Config {
     /// The address of all servers together.
     pub virtual_address: Option<IpAddr>,
     pub trusted_proxies: TrustedProxies,
+    /// If agents forward their ports here, this verifies their certificates.
+    pub agents: Option<pki::ClientVerifier>,
     /// Whether the port for HTTP sends all clients to HTTPS.
     pub redirects_to_https: bool,
     /// The file that keeps the certificate for hosts without one across restarts.
@@ -148,24 +151,15 @@ pub fn remove_classes(client: &Client) -> BoxFuture<'_, Result<(), kube::Error>>
 async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) -> Result<(), Error> {
     let tasks = BackgroundTasks { own: Shutdown::new(), parent: shutdown.clone() };
     let patches = start_writers(&config, &tasks.own);
-    let node = config.node.clone();
-    let pod_ranges = config.pod_ranges.clone();
-    let identity = dialer::SourceIdentity { node, pod_ranges, pod: config.pod.clone(), ..Default::default() };
-    let proxy = Arc::new(Proxy::new(
-        config.peers.clone(),
-        Arc::new(identity),
-        config.trusted_proxies.clone(),
-        tasks.own.clone(),
-    ));
+    let proxy = Arc::new(new_proxy(&config, &tasks.own));
     let recorder =
         client::Recorder::new(config.informers.client().clone(), "coracle-ingress", &config.node, &tasks.own);
     let ports = ListeningPorts::new(config.address, proxy.clone(), tasks.own.clone());
     let mut sync = RouteController::new(config.clone(), ingress_ports, proxy.clone(), ports, patches, recorder)?;
     let informers = config.informers.clone();
     let shared_ports = sync.shared_ports.subscribe();
-    supervise("gateway Service", &tasks.own, move || {
-        own_service::run(informers.clone(), config.wants_load_balancer, shared_ports.clone())
-    });
+    let reach = ServiceReach { is_balanced: config.wants_load_balancer, is_on_agents: config.agents.is_some() };
+    supervise("gateway Service", &tasks.own, move || own_service::run(informers.clone(), reach, shared_ports.clone()));
     if config.acme.is_some() {
         // A saved copy would only have old answers.
         let informers = Informers::new(config.informers.client().clone(), tasks.own.clone());
@@ -191,12 +185,25 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     sync.publish_certificates(CertificateRequests::default(), Vec::new());
     let sites = sync.open_sites();
     if config.has_detour && !sites.is_empty() {
-        let needs_addresses = sync.has_address_lists || !config.trusted_proxies.is_empty();
-        detour::begin(&config, &sites, needs_addresses).await;
+        let others = if sync.needs_addresses() { Vec::new() } else { detour::other_servers(&config) };
+        detour::begin(config.address, &sites, &others).await;
         proxy.send_clients_away();
-        tokio::time::sleep(LAST_REQUESTS).await;
+        tokio::time::sleep(listener::LAST_REQUESTS).await;
     }
     Ok(outcome.unwrap_or(Ok(()))?)
+}
+
+fn new_proxy(config: &Config, shutdown: &Shutdown) -> Proxy {
+    let node = config.node.clone();
+    let pod_ranges = config.pod_ranges.clone();
+    let identity = dialer::SourceIdentity { node, pod_ranges, pod: config.pod.clone(), ..Default::default() };
+    let mut proxy =
+        Proxy::new(config.peers.clone(), Arc::new(identity), config.trusted_proxies.clone(), shutdown.clone());
+    if let Some(verifier) = config.agents.clone() {
+        let nodes = config.informers.get::<Node>(WatchScope::all()).store();
+        proxy.agents = Some(AgentGate::new(verifier, move |name| nodes.get("", name).is_some()));
+    }
+    proxy
 }
 
 /// Starts the tasks that write to the API. Returns where the statuses of the Gateway API go.

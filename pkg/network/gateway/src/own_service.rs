@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use client::{Client, Informer, Informers, WatchScope, raw};
 use component_helpers::nodes::{CONTROL_PLANE, Node};
-use component_helpers::services::EndpointSlice;
+use component_helpers::services::{EndpointSlice, INGRESS_ON_AGENTS};
 use families::{Family, HasFamily as _};
 use gateway_proxy::types::Service;
 use gateway_proxy::{HTTP_PORT, HTTPS_PORT};
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use crate::writes::{RETRY, StatusWrites};
 
-const NAMESPACE: &str = "kube-system";
+pub const NAMESPACE: &str = "kube-system";
 const NAME: &str = "coracle-gateway";
 const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
@@ -60,9 +60,16 @@ pub async fn remove(client: &Client) -> Result<(), kube::Error> {
     Ok(())
 }
 
+/// The ways to the gateway besides the servers' addresses.
+#[derive(Clone, Copy)]
+pub struct ServiceReach {
+    pub is_balanced: bool,
+    pub is_on_agents: bool,
+}
+
 pub async fn run(
     informers: Informers,
-    is_balanced: bool,
+    reach: ServiceReach,
     mut ports: watch::Receiver<Option<Vec<u16>>>,
 ) -> Result<(), Infallible> {
     let services = informer(&informers);
@@ -83,7 +90,7 @@ pub async fn run(
     loop {
         while changes.0.try_next().is_some() || changes.1.try_next().is_some() || changes.2.try_next().is_some() {}
         let mut wanted = WantedService {
-            is_balanced,
+            reach,
             ports: ports.borrow_and_update().clone().unwrap_or_default(),
             nodes: nodes.store().list(),
         };
@@ -118,7 +125,7 @@ fn write(collection: &str, name: &str, exists: bool, body: Value) -> Write {
 }
 
 struct WantedService {
-    is_balanced: bool,
+    reach: ServiceReach,
     ports: Vec<u16>,
     nodes: Vec<Arc<Node>>,
 }
@@ -128,7 +135,7 @@ impl WantedService {
         if service.is_some_and(|service| !is_own(service)) {
             return Vec::new();
         }
-        let kind = if self.is_balanced { "LoadBalancer" } else { "ClusterIP" };
+        let kind = if self.reach.is_balanced { "LoadBalancer" } else { "ClusterIP" };
         if let Some(service) = service
             && service.spec.kind == kind
             && service.spec.ports.iter().map(|port| &port.port).eq(&self.ports)
@@ -137,7 +144,7 @@ impl WantedService {
         }
 
         let mut spec = json!({"type": kind, "ports": self.port_list(), "ipFamilyPolicy": "PreferDualStack"});
-        if self.is_balanced {
+        if self.reach.is_balanced {
             // Address lists need the addresses of the clients.
             spec["externalTrafficPolicy"] = "Local".into();
             spec["allocateLoadBalancerNodePorts"] = false.into();
@@ -159,14 +166,21 @@ impl WantedService {
         let listed =
             listed.filter_map(|endpoint| Some((endpoint.address()?, &endpoint.node_name, endpoint.is_ready())));
         let has_ports = current.is_none_or(|slice| slice.ports.iter().flat_map(|port| &port.port).eq(&self.ports));
-        if has_ports && listed.eq(wanted.clone()) {
+        let is_on_agents = self.reach.is_on_agents;
+        let has_label =
+            current.is_none_or(|slice| slice.metadata.labels.contains_key(INGRESS_ON_AGENTS) == is_on_agents);
+        if has_ports && has_label && listed.eq(wanted.clone()) {
             return None;
         }
 
         let endpoints: Vec<_> = wanted
             .map(|(ip, node, is_ready)| json!({"addresses": [ip.to_string()], "nodeName": node, "conditions": {"ready": is_ready}}))
             .collect();
-        let labels = json!({"kubernetes.io/service-name": NAME, "endpointslice.kubernetes.io/managed-by": NAME});
+        let mut labels = json!({"kubernetes.io/service-name": NAME, "endpointslice.kubernetes.io/managed-by": NAME});
+        if is_on_agents || !has_label {
+            // In a patch, null removes the label.
+            labels[INGRESS_ON_AGENTS] = is_on_agents.then_some("true").into();
+        }
         let owner = json!({"apiVersion": "v1", "kind": "Service", "name": NAME, "uid": service.metadata.uid});
         let body = json!({
             "metadata": {"name": name, "namespace": NAMESPACE, "labels": labels, "ownerReferences": [owner]},
@@ -195,11 +209,17 @@ mod tests {
     fn the_service_follows_the_ports_and_the_servers() {
         let node = json!({"metadata": {"name": "a"}, "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
         let nodes = vec![Arc::new(serde_json::from_value(node).unwrap())];
-        let mut wanted = WantedService { is_balanced: true, ports: vec![80, 443], nodes };
+        let reach = ServiceReach { is_balanced: true, is_on_agents: true };
+        let mut wanted = WantedService { reach, ports: vec![80, 443], nodes };
         let mut service: Service = serde_json::from_value(wanted.writes(None, &[]).remove(0).2).unwrap();
         assert_eq!(service.spec.external_traffic_policy, "Local");
         let slices = [Arc::new(serde_json::from_value(wanted.writes(Some(&service), &[]).remove(0).2).unwrap())];
         assert_eq!(wanted.writes(Some(&service), &slices), []);
+
+        wanted.reach.is_on_agents = false;
+        let labels = &wanted.writes(Some(&service), &slices)[0].2["metadata"]["labels"];
+        assert_eq!(labels.get(INGRESS_ON_AGENTS), Some(&Value::Null));
+        wanted.reach.is_on_agents = true;
 
         wanted.nodes.clear();
         assert_eq!(wanted.writes(Some(&service), &slices)[0].1, format!("{SLICES}/{NAME}-ipv4"));

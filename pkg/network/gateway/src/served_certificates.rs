@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use acme::time_text;
 use client::ObjectKey;
@@ -134,12 +134,14 @@ impl<'a> CertificateFaults<'a> {
         }
     }
 
-    /// Early warnings come last.
-    pub fn describe(&self) -> Vec<CertificateFault> {
+    /// Early warnings come last. `unfilled` has the reasons why Coracle orders nothing for a Secret.
+    pub fn describe(&self, unfilled: &HashMap<ObjectKey, String>) -> Vec<CertificateFault> {
         let faults = self.found.iter().take(FAULTS_MAX).map(|((defect, secret), affected)| CertificateFault {
             subject: secret.to_string(),
             message: affected.message(defect, secret),
-            remedy: affected.remedy(defect, secret, self.has_cert_manager),
+            remedy: affected
+                .remedy_of_refusal(defect, unfilled.get(secret))
+                .unwrap_or_else(|| affected.remedy(defect, secret, self.has_cert_manager)),
             is_early_warning: matches!(defect, CertificateDefect::EndsSoon(_)),
             certificate: match &affected.maker {
                 Some(CertificateMaker::CertManager(name)) => Some(name.clone()),
@@ -183,6 +185,21 @@ impl AffectedHosts<'_> {
             CertificateDefect::EndsSoon(time) => format!("{served} ends at {}, and is not renewed", time_text(*time)),
         };
         format!("{} {}: {state}", self.user.kind.name(), self.user.metadata.key())
+    }
+
+    /// An object that has the annotation already needs to know why it has no effect.
+    fn remedy_of_refusal(&self, defect: &CertificateDefect, refusal: Option<&String>) -> Option<String> {
+        let unreadable = || self.user.find_unreadable_wish().map(|text| format!("The annotation {text}."));
+        let reason = refusal.cloned().or_else(unreadable)?;
+        match (defect, &self.maker) {
+            (CertificateDefect::Unusable(_), _) => {
+                Some(format!("{reason} Or put your own certificate there with `coracle kubectl create secret tls`."))
+            }
+            (CertificateDefect::Expired(_) | CertificateDefect::EndsSoon(_), Some(CertificateMaker::Coracle)) => {
+                Some(reason)
+            }
+            _ => None,
+        }
     }
 
     fn remedy(&self, defect: &CertificateDefect, secret: &ObjectKey, has_cert_manager: bool) -> String {

@@ -19,6 +19,16 @@ pub struct PortState {
     pub failure: Option<std::io::ErrorKind>,
 }
 
+/// Why a port cannot be opened, and what to do on that machine.
+pub fn explain_closed_port(port: u16, failure: std::io::ErrorKind) -> (String, String) {
+    match failure {
+        std::io::ErrorKind::AddrInUse => {
+            ("another program has it".to_owned(), format!("stop the program that `ss -ltnp sport = :{port}` shows"))
+        }
+        other => (other.to_string(), "check bind-address, and that Coracle runs as root".to_owned()),
+    }
+}
+
 /// The ports that cannot be opened, and those at which clients come to the node. A firewall may close the one for HTTPS
 /// if no Ingress has TLS, and the one for HTTP if all have. ACME needs both.
 pub fn port_states(

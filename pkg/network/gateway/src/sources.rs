@@ -78,6 +78,7 @@ impl IngressSources {
             servers: servers.store(),
             pod_ranges: config.pod_ranges.clone(),
             virtual_address: config.virtual_address,
+            is_on_agents: config.agents.is_some(),
             indices: std::sync::OnceLock::new(),
         });
         let domain = cluster_domain.to_owned();

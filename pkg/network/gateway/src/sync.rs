@@ -71,7 +71,7 @@ pub struct RouteController {
     /// Whether the start has stopped waiting for the objects of the Gateway API, and they are still unknown.
     is_partial: bool,
     /// Whether an Ingress or a value for Traefik depends on the addresses of clients.
-    pub has_address_lists: bool,
+    has_address_lists: bool,
     /// The ports on the nodes' addresses, for the gateway's Service. `None` until the routes are known.
     pub shared_ports: watch::Sender<Option<Vec<u16>>>,
     proxy: Arc<Proxy>,
@@ -128,6 +128,11 @@ impl RouteController {
             tracing::warn!("cannot list the objects of the Gateway API yet; requests without a route get 503");
         }
         self.update().await
+    }
+
+    /// Whether the addresses of clients decide whom the gateway admits or trusts.
+    pub fn needs_addresses(&self) -> bool {
+        self.has_address_lists || !self.config.trusted_proxies.is_empty()
     }
 
     pub fn open_sites(&self) -> Vec<ListenerAddress> {
@@ -215,6 +220,9 @@ impl RouteController {
         for ingress in &others {
             findings.add(ingress, find_missing_class(ingress, &classes).map(EventNotice::NotServed));
         }
+        if let Some(snapshot) = &snapshot {
+            snapshot.report_missing_classes(&mut findings);
+        }
         let plan = snapshot.as_ref().map(|snapshot| self.plan(snapshot, &sites, &mut budget));
         if let Some(plan) = &plan {
             plan.add_routes(&mut routes, &mut findings);
@@ -224,6 +232,7 @@ impl RouteController {
         let reviewed = self.review_certificates(&served, &gateways, &wishes, &tls_hosts, &sites, &mut findings);
         if let Some(plan) = &plan {
             plan.report_challenges(&reviewed.challenge_rights, &mut findings);
+            plan.report_asking_routes(&mut findings);
             self.add_challenge_sites(plan, &reviewed, &mut sites);
         }
         let ReviewedCertificates { requests, faults, challenge_rights } = reviewed;
@@ -309,6 +318,7 @@ impl RouteController {
             all
         });
         self.has_address_lists |= trusted_proxies.is_some();
+        self.proxy.agents.iter().for_each(|agents| agents.set_needs_addresses(self.needs_addresses()));
         let redirecting_port =
             (self.config.redirects_to_https || values.redirects_to_https).then_some(self.ingress_ports.http);
         self.proxy.set_routes(Routes {

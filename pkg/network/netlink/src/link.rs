@@ -26,6 +26,8 @@ pub struct Link {
     pub mac: Option<Mac>,
     pub mtu: u32,
     pub up: bool,
+    /// Whether its cable or its other end is connected.
+    pub has_carrier: bool,
     /// The index of the bridge whose port it is.
     pub controller: Option<u32>,
     /// For a veth, the index of its other end, in the namespace of that end.
@@ -306,7 +308,8 @@ pub(crate) fn is_link_local(message: &AddressMessage) -> bool {
 
 pub(crate) fn describe(message: &LinkMessage) -> Link {
     let up = message.header.flags.contains(LinkFlags::Up);
-    let mut link = Link { index: message.header.index, up, ..Link::default() };
+    let has_carrier = message.header.flags.contains(LinkFlags::LowerUp);
+    let mut link = Link { index: message.header.index, up, has_carrier, ..Link::default() };
     for attribute in &message.attributes {
         match attribute {
             LinkAttribute::IfName(name) => link.name.clone_from(name),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use families::Family;
+use families::{Family, HasFamily as _};
 use futures::TryStreamExt as _;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::neighbour::{
@@ -29,10 +29,30 @@ impl Netlink {
     }
 
     async fn entries(&self, family: AddressFamily, index: u32) -> Result<Vec<NeighbourMessage>, Error> {
+        let mut entries = self.all_entries(family, index).await?;
+        entries.retain(|entry| entry.header.state == NeighbourState::Permanent);
+        Ok(entries)
+    }
+
+    async fn all_entries(&self, family: AddressFamily, index: u32) -> Result<Vec<NeighbourMessage>, Error> {
         let listed = self.handle.neighbours().get().set_address_family(family).execute().try_collect::<Vec<_>>().await;
         let listed = listed.map_err(Error::refused("listing neighbours"))?;
-        let permanent = |entry: &NeighbourMessage| entry.header.state == NeighbourState::Permanent;
-        Ok(listed.into_iter().filter(|entry| entry.header.ifindex == index && permanent(entry)).collect())
+        Ok(listed.into_iter().filter(|entry| entry.header.ifindex == index).collect())
+    }
+
+    /// Whether the kernel can send to this neighbour without asking for its hardware address first.
+    pub async fn is_resolved(&self, index: u32, address: IpAddr) -> Result<bool, Error> {
+        use NeighbourState::{Failed, Incomplete, None};
+        let entries = self.all_entries(number_of(address.family()), index).await?;
+        let mut own = entries.iter().filter(|entry| address_of(entry) == Some(address));
+        Ok(own.any(|entry| !matches!(entry.header.state, Failed | Incomplete | None)))
+    }
+
+    /// Makes the kernel ask for a neighbour's hardware address, as a packet to it would.
+    pub async fn resolve(&self, index: u32, address: IpAddr) -> Result<(), Error> {
+        let request = self.handle.neighbours().add(index, address).state(NeighbourState::None);
+        let asked = request.flags(NeighbourFlags::Use).replace().execute().await;
+        asked.map_err(Error::refused(format!("asking for neighbour {address}")))
     }
 
     /// Adds or replaces a permanent neighbour.

@@ -117,16 +117,29 @@ impl Netlink {
 
     /// The index of the link on which `address` is a direct neighbour; `None` if it is behind a gateway or unreachable.
     pub async fn neighbour_link(&self, address: IpAddr) -> Result<Option<u32>, Error> {
-        let question = to(address.into());
-        let mut answers = self.handle.route().get(question).execute();
-        let answer = match answers.try_next().await {
-            Err(error) if code_of(&error) == Error::UNREACHABLE => return Ok(None),
-            answer => answer.map_err(Error::refused(format!("looking up the route to {address}")))?,
-        };
-        let Some(answer) = answer else { return Ok(None) };
+        let Some(answer) = self.look_up(address, &[Error::UNREACHABLE]).await? else { return Ok(None) };
         let through =
             answer.attributes.iter().any(|a| matches!(a, RouteAttribute::Gateway(_) | RouteAttribute::Via(_)));
         Ok(if through { None } else { link_of(&answer) })
+    }
+
+    /// The link and the router for this machine's packets to `address`. `None` without a route, or if that refuses them.
+    pub async fn next_hop(&self, address: IpAddr) -> Result<Option<(u32, Option<IpAddr>)>, Error> {
+        // The errors of the routes `unreachable`, `prohibit` and `blackhole`.
+        const REFUSALS: [i32; 4] = [Error::UNREACHABLE, 113, 13, 22];
+        let Some(answer) = self.look_up(address, &REFUSALS).await? else { return Ok(None) };
+        let router = answer.attributes.iter().find_map(|attribute| match attribute {
+            RouteAttribute::Gateway(router) => plain(router),
+            _ => None,
+        });
+        Ok(link_of(&answer).map(|link| (link, router)))
+    }
+
+    async fn look_up(&self, address: IpAddr, refusals: &[i32]) -> Result<Option<RouteMessage>, Error> {
+        match self.handle.route().get(to(address.into())).execute().try_next().await {
+            Err(error) if refusals.contains(&code_of(&error)) => Ok(None),
+            answer => answer.map_err(Error::refused(format!("looking up the route to {address}"))),
+        }
     }
 }
 

@@ -15,7 +15,7 @@ mod watch;
 pub use apply::{Error, apply, remove};
 pub use contents::TableContents;
 pub use family::{address_type, prefix};
-pub use objects::TableObjects;
+pub use objects::{TableObjects, counted_packets};
 pub use protocol::Protocol;
 pub use timer::KernelTimer;
 pub use watch::{RulesetWatch, TABLE_PREFIX, has_rules};

@@ -1,6 +1,6 @@
-//! The names of the chains, sets and maps that a table has in the kernel.
+//! The chains, sets, maps and counters that a table has in the kernel.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use rustix::net::{self, RecvFlags, SendFlags};
@@ -10,6 +10,10 @@ use crate::message::{self, DATAGRAM_MAX, NFTABLES, NLMSG_DONE, NLMSG_ERROR, find
 /// The kernel's numbers, from `nf_tables.h`.
 const GET_CHAIN: u16 = NFTABLES << 8 | 4;
 const GET_SET: u16 = NFTABLES << 8 | 10;
+const GET_OBJECT: u16 = NFTABLES << 8 | 19;
+const OBJECT_NAME: u16 = 2;
+const OBJECT_DATA: u16 = 4;
+const COUNTER_PACKETS: u16 = 2;
 const TABLE: u16 = 1;
 const CHAIN_NAME: u16 = 3;
 const SET_NAME: u16 = 2;
@@ -45,6 +49,15 @@ impl TableObjects {
         }
         Ok(objects)
     }
+}
+
+/// The packets of each named counter, in a table that has no other named objects.
+pub fn counted_packets(table: &str) -> io::Result<BTreeMap<String, u64>> {
+    let read = |counter: &Vec<u8>| {
+        let packets = find(find(counter, OBJECT_DATA)?, COUNTER_PACKETS)?.first_chunk()?;
+        Some((text(counter, OBJECT_NAME)?, u64::from_be_bytes(*packets)))
+    };
+    Ok(list(GET_OBJECT, table)?.iter().filter_map(read).collect())
 }
 
 fn text(attributes: &[u8], number: u16) -> Option<String> {

@@ -1,13 +1,15 @@
-//! Judges a node's pod network by results: connections reach a pod, and a pod reaches other nodes, the API and DNS.
+//! Judges a node's pod network by results: connections reach a pod, and a pod reaches other nodes, the API, DNS and the
+//! way out of the cluster.
 //!
 //! The traffic of real pods proves no fault, because policies and sidecars may drop it on purpose. So two probes take
 //! their place. While the node has pods, a round runs on a beat that wakes it anyway. A sound node without pods has no
-//! timer, and looks only after a change of its firewall or its links.
+//! timer, and looks only after a change of its firewall, its links or its routes, and when somebody wants the status.
 //!
 //! It must not know the kubelet, and it writes nothing to the API. Start reading at [`round`], then [`verdict`] (pure).
 
 mod round;
 mod verdict;
+mod way_out;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,8 +17,10 @@ use std::time::Duration;
 use client::{Cached as _, Informer, Informers, WatchScope, raw};
 use cni::NodeNetworkOptions;
 use component_base::clock::until_beat;
+use component_base::lasting;
 use component_base::task::spawn_blocking;
-use failover::node_faults::REMEDY_MARK;
+use component_helpers::services::EndpointSlice;
+use failover::node_faults::{PODS_CANNOT_REACH_OUTSIDE, REMEDY_MARK};
 use families::{HasFamily as _, address_at};
 use futures::future::BoxFuture;
 use netlink::Event;
@@ -26,13 +30,17 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::round::{PATIENCE, ProbePair, RoundOutcome, RoundTargets};
+use crate::round::{PATIENCE, ProbePair, RoundOutcome, RoundSockets, RoundTargets};
 use crate::verdict::CheckHistory;
+use crate::way_out::WayOutCheck;
+pub use crate::way_out::remove_rules;
 
 const INTERVAL: Duration = Duration::from_secs(20);
 const INTERVAL_WHILE_FAULTY: Duration = Duration::from_secs(5);
 /// The delay after a change of the machine, and between the rounds that decide about a fault.
 const SOON: Duration = Duration::from_secs(2);
+/// The kernel announces most changes that close the way out. For the others, it is tried in one of so many rounds.
+const WAY_OUT_ROUNDS: usize = 3;
 
 #[derive(Clone)]
 pub struct Config {
@@ -51,6 +59,8 @@ pub struct Config {
     /// Receive the verdicts.
     pub pods: watch::Sender<Option<CheckResult>>,
     pub services: watch::Sender<Option<CheckResult>>,
+    pub outside: watch::Sender<Option<CheckResult>>,
+    pub is_server: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +71,8 @@ pub enum Error {
     Rules(#[from] nft::Error),
     #[error("{0} ({cause})", cause = raw::root_cause(.0))]
     Probe(#[from] cni::Error),
+    #[error("cannot follow a packet: {0}")]
+    Packet(std::io::Error),
     #[error(transparent)]
     Task(#[from] tokio::task::JoinError),
 }
@@ -89,8 +101,11 @@ struct NetworkChecker<'a> {
     nodes: Informer<Node>,
     probes: Option<ProbePair>,
     rounds: usize,
-    /// For [`Config::pods`] and [`Config::services`].
-    histories: [CheckHistory; 2],
+    /// The endpoints of the API, on a server. The pods of an agent leave their machine for the API in each round.
+    servers: Option<Informer<EndpointSlice>>,
+    way_out: WayOutCheck,
+    /// For [`Config::pods`], [`Config::services`] and [`Config::outside`].
+    histories: [CheckHistory; 3],
     /// The end of a fault's message, until the firewall changes. Finding it starts several programs.
     firewall_advice: Option<String>,
 }
@@ -98,12 +113,17 @@ struct NetworkChecker<'a> {
 impl<'a> NetworkChecker<'a> {
     fn new(config: &'a Config, network: NodeNetworkOptions) -> Self {
         let nodes = config.informers.get(WatchScope::all());
-        Self { config, network, nodes, probes: None, rounds: 0, histories: Default::default(), firewall_advice: None }
+        let servers = (config.is_server && config.api.is_some())
+            .then(|| config.informers.get(WatchScope::object("default", "kubernetes")));
+        let way_out = WayOutCheck::new(*network.pod_cidrs.primary());
+        let histories = Default::default();
+        Self { config, network, nodes, servers, way_out, probes: None, rounds: 0, histories, firewall_advice: None }
     }
 
     async fn follow(mut self) -> Result<(), Error> {
         let rules = nft::RulesetWatch::open([])?;
-        let mut links = netlink::Watch::open(|event| matches!(event, Event::Link { .. } | Event::Missed))?;
+        let mut links = netlink::Watch::open(|event| !matches!(event, Event::Address { .. }))?;
+        let mut questions = lasting::questions();
         let mut round_due = Instant::now() + SOON;
         let mut ports_due = Some(round_due);
         let mut has_pods = false;
@@ -115,6 +135,7 @@ impl<'a> NetworkChecker<'a> {
                     self.firewall_advice = None;
                     has_news = true;
                 }
+                Ok(()) = questions.changed() => has_news = true,
                 Some(event) = links.next() => {
                     has_news |= !matches!(event, Event::Link { name, .. } if name.starts_with("veth"));
                     ports_due.get_or_insert_with(soon);
@@ -125,7 +146,7 @@ impl<'a> NetworkChecker<'a> {
                     ports_due = None;
                 }
                 () = sleep_until(round_due), if has_pods || has_news || !self.is_calm() => {
-                    self.judge().await;
+                    self.judge(has_news || !self.is_calm()).await;
                     has_news = false;
                     round_due = Instant::now() + self.pause();
                 }
@@ -147,16 +168,34 @@ impl<'a> NetworkChecker<'a> {
         }
     }
 
-    async fn judge(&mut self) {
-        let results: [CheckResult; 2] = match self.play_round().await {
-            Ok(outcome) => [outcome.pods.into(), outcome.services.into()],
-            Err(error) => [(); 2].map(|()| CheckResult::NotRun(format!("the node cannot connect its probes: {error}"))),
+    /// `has_reason`: something has changed or fails, so this is more than a routine round.
+    async fn judge(&mut self, has_reason: bool) {
+        let results = match self.open_sockets(has_reason || self.rounds.is_multiple_of(WAY_OUT_ROUNDS)).await {
+            Ok(mut sockets) => {
+                let way_out = sockets.way_out.take();
+                let machine = self.other_server().filter(|_| has_reason);
+                let is_usual = way_out.is_some() && self.most_have_a_way_out();
+                let (config, targets) = (self.config, self.targets());
+                let check = &mut self.way_out;
+                let outside = async move { Some(check.run(way_out?, machine, is_usual).await) };
+                let (outcome, outside) = tokio::join!(play_round(config, sockets, targets), outside);
+                [Some(outcome.pods.into()), Some(outcome.services.into()), outside]
+            }
+            Err(error) => {
+                [(); 3].map(|()| Some(CheckResult::NotRun(format!("the node cannot connect its probes: {error}"))))
+            }
         };
+        self.publish(results).await;
+    }
 
-        let config = self.config;
-        for (position, (result, sender)) in results.into_iter().zip([&config.pods, &config.services]).enumerate() {
-            let Some(mut verdict) = self.histories[position].note(result, Instant::now()) else { continue };
-            if let CheckResult::Failed(cause) = &mut verdict {
+    async fn publish(&mut self, results: [Option<CheckResult>; 3]) {
+        let senders = [&self.config.pods, &self.config.services, &self.config.outside];
+        for (position, (result, sender)) in results.into_iter().zip(senders).enumerate() {
+            let verdict = result.and_then(|result| self.histories[position].note(result, Instant::now()));
+            let Some(mut verdict) = verdict else { continue };
+            if let CheckResult::Failed(cause) = &mut verdict
+                && !cause.contains(REMEDY_MARK)
+            {
                 cause.push_str(self.firewall_advice().await);
             }
 
@@ -172,36 +211,48 @@ impl<'a> NetworkChecker<'a> {
         }
     }
 
-    async fn play_round(&mut self) -> Result<RoundOutcome, Error> {
+    async fn open_sockets(&mut self, with_way_out: bool) -> Result<RoundSockets, Error> {
         let earlier = self.probes.take();
         let network = self.network.clone();
         let opening = spawn_blocking(move || {
             let probes = earlier.map_or_else(|| ProbePair::connect(&network), Ok)?;
-            probes.begin_round().map(|sockets| (probes, sockets))
+            probes.begin_round(with_way_out).map(|sockets| (probes, sockets))
         });
         let (probes, sockets) = opening.await??;
         self.probes = Some(probes);
         self.rounds = self.rounds.wrapping_add(1);
+        Ok(sockets)
+    }
 
+    fn targets(&self) -> RoundTargets<'a> {
         let config = self.config;
-        let targets = RoundTargets {
+        RoundTargets {
             gateway: address_at(self.network.pod_cidrs.primary(), 1),
             peer: self.next_peer(),
             api: config.api,
             dns: config.dns.filter(|_| !*config.is_dns_replaced.borrow()),
             domain: &config.domain,
-        };
-        let mut outcome = sockets.try_all(targets).await;
-
-        // An outage of the servers is no fault of this node, and must not show as one when they return.
-        if outcome.services.is_err() {
-            let path = format!("/api/v1/nodes/{}", config.node_name);
-            let request = raw::send(config.informers.client(), "GET", &path, &Value::Null).unread();
-            if !matches!(timeout(PATIENCE, request).await, Ok(Ok(()))) {
-                outcome.services = Ok(());
-            }
         }
-        Ok(outcome)
+    }
+
+    fn most_have_a_way_out(&self) -> bool {
+        let nodes = self.nodes.store().list();
+        let others = nodes.iter().filter(|node| node.name() != self.config.node_name);
+        others.filter(|node| node.has_condition(PODS_CANNOT_REACH_OUTSIDE, "False")).count() * 2 > nodes.len()
+    }
+
+    /// The API of another server, at the address of its node.
+    fn other_server(&self) -> Option<SocketAddr> {
+        let slice = self.servers.as_ref()?.store().list().pop()?;
+        let unreachable = self.config.peers.unreachable();
+        let mut others = self.nodes.store().list();
+        others.retain(|node| node.name() != self.config.node_name && !unreachable.has_node(node.name()));
+
+        let family = self.network.pod_cidrs.primary().family();
+        let is_of_other = |address| others.iter().any(|node| node.internal_addresses().any(|own| own == address));
+        let mut addresses = slice.endpoints.iter().filter_map(|endpoint| endpoint.address());
+        let address = addresses.find(|address| address.family() == family && is_of_other(*address))?;
+        Some(SocketAddr::new(address, slice.ports.first()?.port?))
     }
 
     /// The DNS port of another node. They take turns, so that a single broken one condemns nobody else.
@@ -225,6 +276,20 @@ impl<'a> NetworkChecker<'a> {
         }
         self.firewall_advice.as_deref().unwrap_or_default()
     }
+}
+
+async fn play_round(config: &Config, sockets: RoundSockets, targets: RoundTargets<'_>) -> RoundOutcome {
+    let mut outcome = sockets.try_all(targets).await;
+
+    // An outage of the servers is no fault of this node, and must not show as one when they return.
+    if outcome.services.is_err() {
+        let path = format!("/api/v1/nodes/{}", config.node_name);
+        let request = raw::send(config.informers.client(), "GET", &path, &Value::Null).unread();
+        if !matches!(timeout(PATIENCE, request).await, Ok(Ok(()))) {
+            outcome.services = Ok(());
+        }
+    }
+    outcome
 }
 
 /// Empty if no chain is known to drop the packets of pods.

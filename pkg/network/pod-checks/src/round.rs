@@ -34,14 +34,16 @@ impl ProbePair {
     }
 
     /// Each round has new sockets, because firewalls let established connections pass. Blocks.
-    pub fn begin_round(&self) -> Result<RoundSockets, cni::Error> {
+    pub fn begin_round(&self, with_way_out: bool) -> Result<RoundSockets, cni::Error> {
         while self.listener.accept().is_ok() {}
 
         let own = self.client.address;
         self.client.open_sockets(|| {
             let to_dns = UdpSocket::bind((own, 0))?;
             to_dns.set_nonblocking(true)?;
+            let way_out = || io::Result::Ok(WayOutSockets { to_nowhere: socket_at(own)?, to_machine: socket_at(own)? });
             Ok(RoundSockets {
+                way_out: with_way_out.then(way_out).transpose()?,
                 server: self.server,
                 to_pod: socket_at(own)?,
                 to_peer: socket_at(own)?,
@@ -68,7 +70,14 @@ pub struct RoundOutcome {
     pub services: Result<(), String>,
 }
 
+/// The sockets of a probe for one check of the way out.
+pub struct WayOutSockets {
+    pub to_nowhere: TcpSocket,
+    pub to_machine: TcpSocket,
+}
+
 pub struct RoundSockets {
+    pub way_out: Option<WayOutSockets>,
     server: SocketAddr,
     to_pod: TcpSocket,
     to_peer: TcpSocket,
@@ -78,17 +87,17 @@ pub struct RoundSockets {
 
 impl RoundSockets {
     pub async fn try_all(self, targets: RoundTargets<'_>) -> RoundOutcome {
-        let Self { server, to_pod, to_peer, to_api, to_dns } = self;
+        let Self { server, to_pod, to_peer, to_api, to_dns, .. } = self;
         let between_pods = attempt("connections between its pods fail".to_owned(), to_pod.connect(server));
         let from_node =
             attempt("its own connections to its pods fail".to_owned(), connect_from(targets.gateway, server));
         let peer = async {
-            let Some(peer) = targets.peer else { return Ok(()) };
-            let what = "its pods do not reach the other nodes, although the machine does";
-            let outcome = attempt(what.to_owned(), to_peer.connect(peer)).await;
-            let is_peer_away =
-                outcome.is_err() && !matches!(timeout(PATIENCE, connect_from(targets.gateway, peer)).await, Ok(Ok(())));
-            if is_peer_away { Ok(()) } else { outcome }
+            match targets.peer {
+                Some(peer) if machine_alone_reaches(to_peer, targets.gateway, peer).await => {
+                    Err("its pods do not reach the other nodes, although the machine does".to_owned())
+                }
+                _ => Ok(()),
+            }
         };
         let api = async {
             let Some(api) = targets.api else { return Ok(()) };
@@ -104,6 +113,12 @@ impl RoundSockets {
     }
 }
 
+/// Whether a connection from the probe's socket fails, and one from the machine's address `source` does not.
+pub async fn machine_alone_reaches(of_probe: TcpSocket, source: IpAddr, target: SocketAddr) -> bool {
+    attempt(format!("a pod does not reach {target}"), of_probe.connect(target)).await.is_err()
+        && matches!(timeout(PATIENCE, connect_from(source, target)).await, Ok(Ok(())))
+}
+
 /// The error stays out of the message: it changes from round to round where the kernel limits its refusals.
 async fn attempt<T>(fault: String, work: impl Future<Output = io::Result<T>>) -> Result<(), String> {
     let error = match timeout(PATIENCE, work).await {
@@ -115,7 +130,7 @@ async fn attempt<T>(fault: String, work: impl Future<Output = io::Result<T>>) ->
     Err(fault)
 }
 
-fn socket_at(address: IpAddr) -> io::Result<TcpSocket> {
+pub fn socket_at(address: IpAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind(SocketAddr::new(address, 0))?;
     Ok(socket)

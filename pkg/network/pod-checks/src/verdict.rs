@@ -20,7 +20,7 @@ pub struct CheckHistory {
 impl CheckHistory {
     /// Returns the verdict, or `None` if the earlier one stands.
     pub fn note(&mut self, result: CheckResult, now: Instant) -> Option<CheckResult> {
-        if result == CheckResult::Passed {
+        if matches!(result, CheckResult::Passed | CheckResult::Off(_)) {
             *self = Self { missing_passes: self.missing_passes.saturating_sub(1), ..Self::default() };
             return (self.missing_passes == 0).then_some(result);
         }

@@ -16,6 +16,7 @@ use client::{ObjectKey, Store};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::http::{BoxError, ByteStream, Handler, server_settings};
+use component_base::lasting::ProblemKind;
 use component_base::task;
 use families::Family;
 use serde_json::{Value, json};
@@ -158,10 +159,21 @@ async fn not_found() -> impl IntoResponse {
     (StatusCode::NOT_FOUND, plain_text("404 page not found\n"))
 }
 
+const PORT_TAKEN: ProblemKind = ProblemKind::repeating(
+    "HealthPortTaken",
+    "Stop the program that `ss -ltnp` shows at that port. Until then, outside load balancers may avoid this node.",
+);
+
 async fn serve(address: SocketAddr, router: Router) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let listener = loop {
-        match component_base::listen(address).await {
+        let listening = component_base::listen(address).await;
+        PORT_TAKEN.follow(
+            &address.to_string(),
+            format_args!("it cannot answer health checks at {address}"),
+            &listening,
+        );
+        match listening {
             Ok(listener) => break listener,
             // The first attempt can meet the process that this one replaces.
             Err(error) if backoff.failures() == 1 => {

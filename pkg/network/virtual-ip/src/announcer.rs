@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use component_base::lasting::ProblemKind;
 use netlink::{Link, Netlink};
 use tokio::time::Instant;
 
 use crate::election::Election;
 use crate::heard::NeighborMessage;
 use crate::neighbours::NeighborSockets;
+use crate::rivals::Rivals;
 use crate::schedule::{AnnouncementSchedule, ArpResponder, LIFETIME, NeighborReaction};
 
 /// How many questions, one with each heartbeat, stay without an answer before an address counts as free. RFC 5227 has
@@ -18,6 +20,11 @@ use crate::schedule::{AnnouncementSchedule, ArpResponder, LIFETIME, NeighborReac
 const QUESTIONS: u32 = 3;
 /// The same for an address that another machine had a moment ago.
 const QUESTIONS_AFTER_USE: u32 = 5;
+
+const NOT_ON_INTERFACE: ProblemKind = ProblemKind::repeating(
+    "VirtualIPNotAdded",
+    "Repair that interface, and enable the address's family on it. `ip address` on that machine shows its state.",
+);
 
 /// An address that another machine may have.
 #[derive(Clone, Copy)]
@@ -41,6 +48,7 @@ pub struct VipAnnouncer<'a> {
     /// This machine has those of them that are not in doubt.
     wanted: BTreeMap<IpAddr, ArpResponder>,
     conflict_probes: BTreeMap<IpAddr, AddressConflictProbe>,
+    rivals: Rivals,
 }
 
 impl<'a> VipAnnouncer<'a> {
@@ -52,6 +60,7 @@ impl<'a> VipAnnouncer<'a> {
             schedule: AnnouncementSchedule::default(),
             wanted: BTreeMap::new(),
             conflict_probes: BTreeMap::new(),
+            rivals: Rivals::default(),
         }
     }
 
@@ -62,6 +71,7 @@ impl<'a> VipAnnouncer<'a> {
                 self.leave(address).await;
                 self.wanted.remove(&address);
                 self.conflict_probes.remove(&address);
+                self.rivals.forget(address);
             }
         }
         for (address, answers) in wanted {
@@ -86,10 +96,29 @@ impl<'a> VipAnnouncer<'a> {
         self.take_if(|conflict_probe| conflict_probe.questions_left == 0).await;
         for (address, conflict_probe) in &mut self.conflict_probes {
             conflict_probe.questions_left -= 1;
-            if let Err(error) = self.neighbours.ask(*address).await {
-                tracing::debug!(%address, %error, "cannot ask who has the address");
-            }
+            ask_for(self.neighbours, *address).await;
         }
+    }
+
+    /// Asks who else has the addresses. A device may use one for long without telling anybody but its clients.
+    pub async fn look_for_rivals(&self) {
+        for address in self.wanted.keys() {
+            ask_for(self.neighbours, *address).await;
+        }
+    }
+
+    /// Notes a claim to one of the addresses. A server's claim `is_excused`: the election settles it.
+    pub fn note_claim(&mut self, heard: &NeighborMessage, is_excused: bool) {
+        match heard.sender.filter(|address| self.wanted.contains_key(address)) {
+            Some(address) if is_excused => self.rivals.forget(address),
+            Some(address) => self.rivals.hear(address, heard.by, Instant::now()),
+            None => {}
+        }
+    }
+
+    /// When [`Self::announce_due`] has something to do.
+    pub fn next_due(&self) -> Option<Instant> {
+        self.schedule.next().into_iter().chain(self.rivals.next()).min()
     }
 
     /// Takes the addresses that an older server had while it led.
@@ -135,14 +164,16 @@ impl<'a> VipAnnouncer<'a> {
     }
 
     async fn lend(&self, address: IpAddr, lifetime: Duration) {
-        if let Err(error) = self.netlink.lend_address(self.link.index, address, lifetime).await
-            && client::should_log(("lend", address))
-        {
+        let Err(error) = self.netlink.lend_address(self.link.index, address, lifetime).await else { return };
+        if client::should_log(("lend", address)) {
             tracing::warn!(%address, %error, "cannot put a virtual IP on the interface");
         }
+        let cause = format_args!("it cannot put the virtual IP {address} on {}: {error}", self.link.name);
+        NOT_ON_INTERFACE.note(&address.to_string(), cause);
     }
 
     pub async fn react(&mut self, heard: &NeighborMessage, election: &Election) {
+        self.note_claim(heard, election.knows(heard.by) || !election.has_leader());
         let is_peer = election.peer(heard.by).is_some();
         let claimed = heard.sender.filter(|address| !is_peer && self.wanted.contains_key(address));
         if let Some(address) =
@@ -197,6 +228,9 @@ impl<'a> VipAnnouncer<'a> {
         for address in self.schedule.due(Instant::now()) {
             self.announce(address).await;
         }
+        for address in self.rivals.due(Instant::now()) {
+            ask_for(self.neighbours, address).await;
+        }
     }
 
     async fn announce(&self, address: IpAddr) {
@@ -205,5 +239,11 @@ impl<'a> VipAnnouncer<'a> {
         {
             tracing::warn!(%address, %error, "cannot tell the neighbours where the address is");
         }
+    }
+}
+
+async fn ask_for(neighbours: &NeighborSockets, address: IpAddr) {
+    if let Err(error) = neighbours.ask(address).await {
+        tracing::debug!(%address, %error, "cannot ask who has the address");
     }
 }

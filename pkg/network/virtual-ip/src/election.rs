@@ -206,6 +206,11 @@ impl Election {
         self.peers.get(&mac).filter(|(_, at)| self.decided_at < *at + MEMORY).map(|(beat, _)| beat)
     }
 
+    /// Whether the machine is a server of this cluster or another one, or was one a moment ago.
+    pub fn knows(&self, mac: Mac) -> bool {
+        self.peer(mac).is_some() || self.strangers_within(MEMORY).any(|beat| beat.from == mac)
+    }
+
     pub fn predecessor(&self) -> Option<&Heartbeat> {
         self.peer(self.predecessor?)
     }

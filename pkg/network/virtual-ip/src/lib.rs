@@ -14,6 +14,7 @@
 //! is), then `speaker` (the loop), `schedule` (pure: when to tell the neighbours) and `neighbours` (the packets).
 //! `founding` (pure) and `search` let servers without data agree on the one that founds their cluster, and
 //! `presence` keeps them from doing so beside one with data. `precedence` (pure) ranks clusters that want the same addresses.
+//! `rivals` tells the status of other devices that use them.
 
 mod announcer;
 mod arp;
@@ -29,6 +30,7 @@ mod neighbours;
 mod place;
 mod precedence;
 mod presence;
+mod rivals;
 mod schedule;
 mod search;
 mod speaker;
@@ -57,6 +59,7 @@ use crate::neighbours::NeighborSockets;
 pub use crate::place::find_link;
 pub use crate::precedence::{ClusterSummary, ClusterUse, ConflictingCluster, Precedence, PrecedenceReason};
 pub use crate::presence::announce_cluster;
+pub use crate::rivals::ADDRESS_TAKEN;
 pub use crate::search::ClusterSearch;
 use crate::speaker::Speaker;
 

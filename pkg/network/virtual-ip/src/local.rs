@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Informers, ObjectChange, WatchScope};
-use component_base::Shutdown;
 use component_base::task::supervise;
+use component_base::{Shutdown, lasting};
 use component_helpers::services::EndpointSlice;
 use futures::future::BoxFuture;
 use netlink::Netlink;
@@ -103,12 +103,15 @@ async fn answer_for(address: IpAddr, node_address: IpAddr) -> Result<(), Error> 
     let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
     let mut announcer = VipAnnouncer::new(&netlink, &link, &neighbours);
     announcer.set([(address, ArpResponder::Us)].into(), |_| true).await;
+    let mut questions = lasting::questions();
     loop {
         announcer.announce_due().await;
-        let next = announcer.schedule.next();
+        let next = announcer.next_due();
         tokio::select! {
+            Ok(()) = questions.changed() => announcer.look_for_rivals().await,
             () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
             message = neighbours.next() => if let LinkMessage::Neighbour(heard) = message.map_err(failed)? {
+                announcer.note_claim(&heard, false);
                 announcer.respond(&heard, false).await;
             },
         }

@@ -27,6 +27,8 @@ pub enum LinkMessage {
 pub struct NeighborSockets {
     link: u32,
     own: Mac,
+    /// Those of all interfaces. Linux answers for an address on each interface that hears the question.
+    local: Vec<Mac>,
     arp: UdpSocket,
     heartbeats: UdpSocket,
     /// `None` if the machine has no IPv6.
@@ -41,7 +43,9 @@ impl NeighborSockets {
         };
         let protocol = NonZeroU32::new(ETHERTYPE.to_be().into()).ok_or(io::ErrorKind::InvalidInput)?;
         let heartbeats = open_frames(&link.name, Protocol::from_raw(protocol))?;
-        Ok(Self { link: link.index, own, arp: open_frames(&link.name, eth::ARP)?, heartbeats, ndp })
+        let places = nix::ifaddrs::getifaddrs()?.filter_map(|one| one.address?.as_link_addr()?.addr());
+        let local = places.map(Mac).collect();
+        Ok(Self { link: link.index, own, local, arp: open_frames(&link.name, eth::ARP)?, heartbeats, ndp })
     }
 
     pub async fn beat(&self, heartbeat: &Heartbeat) -> io::Result<()> {
@@ -122,7 +126,8 @@ impl NeighborSockets {
                 ndp::read(&message[..length], from)
             }
         };
-        Ok(heard.filter(|heard| heard.by != self.own).map(LinkMessage::Neighbour))
+        let is_own = |it: &NeighborMessage| it.by == self.own || (it.question.is_none() && self.local.contains(&it.by));
+        Ok(heard.filter(|heard| !is_own(heard)).map(LinkMessage::Neighbour))
     }
 
     async fn send(&self, message: &ndp::Message, to: Ipv6Addr) -> io::Result<()> {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use component_base::Shutdown;
+use component_base::{Shutdown, lasting};
 use netlink::Link;
 use rustix::io::Errno;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
@@ -28,6 +28,8 @@ enum SpeakerEvent {
     Message(LinkMessage),
     /// Services or Gateways have other addresses.
     Addresses,
+    /// Somebody wants the status.
+    Question,
     /// An announcement is due, or the own heartbeat has changed.
     Other,
 }
@@ -50,9 +52,10 @@ impl Speaker<'_> {
             timer
         });
         let mut is_informed = false;
+        let mut questions = lasting::questions();
         loop {
             let speaks = is_informed && self.election.own.holds();
-            let next = self.announcer.schedule.next().filter(|_| speaks);
+            let next = self.announcer.next_due().filter(|_| speaks);
             let event = tokio::select! {
                 biased;
                 () = shutdown.triggered() => break,
@@ -60,6 +63,7 @@ impl Speaker<'_> {
                 _ = renewal.tick() => SpeakerEvent::Renewal,
                 Ok(()) = self.config.fitness.changed() => SpeakerEvent::Other,
                 Ok(()) = self.config.leads.changed() => SpeakerEvent::Other,
+                Ok(()) = questions.changed() => SpeakerEvent::Question,
                 () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => SpeakerEvent::Other,
                 () = changed(self.holders.as_ref()), if speaks => SpeakerEvent::Addresses,
                 message = self.neighbours.next() => SpeakerEvent::Message(message?),
@@ -150,6 +154,8 @@ impl Speaker<'_> {
         }
         match event {
             SpeakerEvent::Beat => self.announcer.ask().await,
+            // Without a leader, any machine that answered would get the address.
+            SpeakerEvent::Question if self.election.has_leader() => self.announcer.look_for_rivals().await,
             SpeakerEvent::Message(LinkMessage::Neighbour(heard)) => self.announcer.react(heard, &self.election).await,
             _ => {}
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use component_base::backoff::Backoff;
+use component_base::lasting::ProblemKind;
 use component_base::task;
 use component_base::watcher::{DirectoryWatcher, WatchFlags};
 use csi::registration::registration_client::RegistrationClient;
@@ -53,10 +54,17 @@ enum PluginKind {
     Resources,
 }
 
+const NOT_WATCHED: ProblemKind = ProblemKind::standing(
+    "PluginsNotWatched",
+    "Repair what the error names; for too many open files, raise the sysctl fs.inotify.max_user_instances. Then run `systemctl restart UNIT` on that machine; its pods keep running.",
+);
+
 /// Registers each plugin whose socket appears, in a separate task, and removes it when the socket disappears.
 pub async fn run(kubelet: Arc<Kubelet>) {
     let directory = kubelet.config.root_dir.join(REGISTRY);
-    let watcher = match watch(&directory) {
+    let watcher = watch(&directory);
+    NOT_WATCHED.follow("", "it finds no drivers for volumes and devices", &watcher);
+    let watcher = match watcher {
         Ok(watcher) => watcher,
         Err(error) => {
             tracing::error!(directory = %directory.display(), %error, "cannot watch the directory of plugins; drivers will not be found");

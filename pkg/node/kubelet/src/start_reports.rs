@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 /// A call to the runtime that takes longer counts like a failure.
@@ -14,7 +14,9 @@ const REPEAT: Duration = Duration::from_mins(5);
 
 #[derive(Default)]
 pub struct StartReports {
-    pub failed: Notify,
+    pub trial_wanted: Notify,
+    /// When the last trial has ended that gave a verdict, or could give none. Its receivers wait for the next one.
+    pub trial_ended: watch::Sender<Option<Instant>>,
     /// The UID of the node's own pod, while it is tried.
     pub trial: Mutex<Option<String>>,
     last_success: Mutex<Option<Instant>>,
@@ -45,7 +47,7 @@ impl StartReports {
         reported.retain(|_, at| at.elapsed() < REPEAT);
         if !reported.contains_key(uid) {
             reported.insert(uid.to_owned(), Instant::now());
-            self.failed.notify_one();
+            self.trial_wanted.notify_one();
         }
     }
 

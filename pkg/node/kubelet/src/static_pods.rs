@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use apimachinery::decode::{self, ContentType};
 use apimachinery::tree::typed;
+use component_base::lasting::ProblemKind;
 use component_base::watcher::PathWatcher;
 use k8s_openapi::api::core::v1::{Pod, Toleration};
 use kubelet_base::names;
@@ -14,6 +15,9 @@ use kubelet_base::pod::PodExt as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::kubelet::{Kubelet, PodSource};
+
+const INVALID: ProblemKind =
+    ProblemKind::standing("StaticPodInvalid", "Correct that file, or move it away. The node reads it again by itself.");
 
 /// Reads the directory now and after every change.
 pub async fn run(kubelet: Arc<Kubelet>, directory: PathBuf) {
@@ -44,15 +48,19 @@ pub async fn run(kubelet: Arc<Kubelet>, directory: PathBuf) {
 /// The pods by uid. The uid is derived from the content, so a changed manifest is a new pod.
 fn read_directory(directory: &Path, node: &str) -> HashMap<String, Arc<Pod>> {
     let mut pods = HashMap::new();
+    INVALID.end_all();
     for path in std::fs::read_dir(directory).into_iter().flatten().flatten().map(|e| e.path()) {
-        let known = path.extension().is_some_and(|e| e == "yaml" || e == "yml" || e == "json");
+        let known =
+            path.extension().is_some_and(|e| ["yaml", "yml", "json"].iter().any(|it| e.eq_ignore_ascii_case(it)));
         if !known {
             continue;
         }
         match std::fs::read(&path).map_err(ManifestError::Read).and_then(|text| parse(&text, &path, node)) {
             Ok(pod) => drop(pods.insert(pod.uid().to_owned(), Arc::new(pod))),
             Err(error) => {
-                tracing::error!(path = %path.display(), %error, "skipping invalid manifest of a static pod")
+                tracing::error!(path = %path.display(), %error, "skipping invalid manifest of a static pod");
+                let file = path.display().to_string();
+                INVALID.note(&file, format_args!("it cannot run the static pod of {file}: {error}"));
             }
         }
     }

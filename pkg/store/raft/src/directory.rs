@@ -28,8 +28,8 @@ const FORMAT_WITH_CHECKSUM: u32 = 2;
 
 /// What to do about the damaged files of a server.
 pub const DAMAGE_REMEDY: &str = "If the cluster has other servers, run `coracle machine rejoin --server \
-    https://OTHER_SERVER:6443` here. Otherwise `coracle recover --to latest` takes the newest backup, and if only the end of the \
-    log is lost, `coracle server --cluster-reset` keeps the rest";
+    https://OTHER_SERVER:6443` here, which loses nothing. On the only server, `coracle recover --to latest` takes the newest \
+    backup and loses later changes; if just the end of the log is lost, `coracle server --cluster-reset` keeps the rest";
 
 /// Why a data directory cannot be used. Every message says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +43,8 @@ pub enum OpenError {
     },
     /// It holds other files than ours.
     #[error(
-        "data directory {path} holds files that are not a coracle store ({found}): give an empty directory with --data-dir"
+        "data directory {path} holds files that are not a coracle store ({found}). For a new server, give an empty directory \
+         with --data-dir. If a server has run here, its store is damaged. {DAMAGE_REMEDY}"
     )]
     Foreign {
         path: PathBuf,
@@ -84,6 +85,9 @@ pub enum OpenError {
         #[source]
         source: io::Error,
     },
+    /// The file system is read-only, usually after errors of its disk.
+    #[error("the disk of {path} is read-only: `dmesg` shows its errors; repair it, and mount it again")]
+    ReadOnly { path: PathBuf },
     /// Any other failure of the file system.
     #[error("cannot use {path}: {source}")]
     Io {
@@ -106,7 +110,8 @@ impl OpenError {
         let path = path.to_owned();
         match source.kind() {
             _ if is_full(&source) => Self::DiskFull { path, source },
-            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => Self::Permission { path, source },
+            io::ErrorKind::PermissionDenied => Self::Permission { path, source },
+            io::ErrorKind::ReadOnlyFilesystem => Self::ReadOnly { path },
             _ => Self::Io { path, source },
         }
     }

@@ -26,18 +26,19 @@ impl IntegrityReport {
 
     /// A description of what is wrong with this member.
     pub fn problem(&self) -> Option<String> {
-        const REMEDY: &str = "remove it with `coracle server remove` and run `coracle machine rejoin` on it";
+        const REJOIN: &str = "run `coracle machine rejoin` on it";
         if let Some(damaged) = &self.damaged {
             return Some(format!("memory corruption on this server: {damaged}; restart it on a healthy machine"));
         }
         match (self.own, self.unclear) {
             (false, _) => None,
             (true, false) => Some(format!(
-                "the state of this server differs from the others' at revision {}; {REMEDY}",
+                "the state of this server differs from the others' at revision {}; {REJOIN}",
                 self.revision
             )),
             (true, true) => Some(format!(
-                "the states of {} differ at revision {}, and which is right cannot be told; find the wrong one, then {REMEDY}",
+                "the states of {} differ at revision {}, and which is right cannot be told; find the wrong one, remove it with \
+                 `coracle server remove`, and {REJOIN}",
                 self.differing.join(" and "),
                 self.revision
             )),

@@ -92,6 +92,22 @@ impl MemberCore {
         asked.await.unwrap_or_else(|_| self.members_here().into_iter().map(unknown).collect())
     }
 
+    /// Like [`Self::members`], but a member that is out of touch with the leader looks for one among all others. So its
+    /// own fault, such as a disk that refuses writes, does not pass for that of the group.
+    pub(crate) async fn members_by_majority(self: &Arc<Self>) -> Vec<Member> {
+        let usual = self.members().await;
+        let Some(links) = self.links.as_ref().filter(|_| !is_led(&usual)) else { return usual };
+
+        let deadline = Instant::now() + LIST_TIMEOUT;
+        let others = usual.iter().filter(|member| member.voter && member.id != self.identity.id());
+        let asked = others.map(|member| async move {
+            let link = links.find(member.id).unwrap_or_else(|| links.get(member.id, &member.address));
+            timeout_at(deadline, ask_members(&link, deadline)).await.ok()?.ok()
+        });
+        let answers = futures::future::join_all(asked).await;
+        answers.into_iter().flatten().find(|members| is_led(members)).unwrap_or(usual)
+    }
+
     /// Changes the membership through the leader, whoever that is.
     pub(crate) async fn change(self: &Arc<Self>, change: MembershipChange) -> Result<(), ProposeError> {
         self.ask_leader(self.leader_deadline(), |leader| {
@@ -306,6 +322,12 @@ impl MemberCore {
     ) -> Result<T, ProposeError> {
         self.raft.with_raft_state(look).await.map_err(|error| ProposeError::Stopped(error.to_string()))
     }
+}
+
+/// Whether the list comes from a leader that hears a quorum.
+fn is_led(members: &[Member]) -> bool {
+    let voters = || members.iter().filter(|member| member.voter);
+    members.iter().any(|member| member.leader) && 2 * voters().filter(|it| it.reachable()).count() > voters().count()
 }
 
 async fn ask_members(link: &Arc<PeerLink>, deadline: Instant) -> Result<Vec<Member>, ProposeError> {

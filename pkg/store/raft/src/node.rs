@@ -201,6 +201,11 @@ impl Node {
         Box::pin(self.core.members())
     }
 
+    /// Like [`Self::members`], but also finds a leader that this member has not heard of. That can take a second longer.
+    pub fn members_by_majority(&self) -> BoxFuture<'_, Vec<Member>> {
+        Box::pin(self.core.members_by_majority())
+    }
+
     /// Adds a member that was opened with [`Config::join`] and is listening. Returns when the group knows it. The
     /// leader promotes it to voter when it has caught up, and removes it if it is silent for 30 s or needs more than 10
     /// minutes.

@@ -133,6 +133,11 @@ impl Storage {
         self.node().members().await
     }
 
+    /// Like [`Self::members`], but also finds a leader that this server has not heard of. It is meant for diagnoses.
+    pub async fn members_by_majority(&self) -> Vec<Member> {
+        self.node().members_by_majority().await
+    }
+
     /// Adds a server whose store was opened with [`Config::join`](crate::Config::join); works on any server. Returns
     /// when the group knows it. The leader promotes it to voter when it has caught up, and removes it if it is silent
     /// for 30 s or has not caught up within 10 minutes.

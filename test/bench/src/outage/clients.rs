@@ -21,15 +21,17 @@ pub enum Client {
     LoadBalancer,
     IngressAtVip,
     IngressAtServer,
+    IngressAtAgent,
 }
 
 impl Client {
-    pub const ALL: [(Self, &str); 5] = [
+    pub const ALL: [(Self, &str); 6] = [
         (Self::Service, "Service"),
         (Self::Dns, "DNS"),
         (Self::LoadBalancer, "LoadBalancer"),
         (Self::IngressAtVip, "Ingress at --vip"),
         (Self::IngressAtServer, "Ingress at a live server"),
+        (Self::IngressAtAgent, "Ingress at a live agent"),
     ];
 }
 
@@ -40,11 +42,13 @@ pub struct Request {
     pub error: Option<anyhow::Error>,
 }
 
-/// The pods and servers on machines that stay on. They take turns.
+/// The pods, servers and agents on machines that stay on. They take turns.
 pub struct Survivors {
     /// Directories in `/proc`.
     pub pods: Vec<PathBuf>,
     pub server_ips: Vec<String>,
+    /// Empty for a version whose agents do not answer for Ingresses.
+    pub agent_ips: Vec<String>,
 }
 
 impl Survivors {
@@ -57,6 +61,7 @@ impl Survivors {
             Client::LoadBalancer => ask(LOAD_BALANCER_IP),
             Client::IngressAtVip => ask(VIP),
             Client::IngressAtServer => ask(&self.server_ips[turn % self.server_ips.len()]),
+            Client::IngressAtAgent => ask(&self.agent_ips[turn % self.agent_ips.len()]),
         }
     }
 
@@ -69,6 +74,9 @@ impl Survivors {
             scope.spawn(|| {
                 for turn in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
                     for (client, _) in Client::ALL {
+                        if client == Client::IngressAtAgent && self.agent_ips.is_empty() {
+                            continue;
+                        }
                         let sender = sender.clone();
                         let sent = begun.elapsed();
                         scope

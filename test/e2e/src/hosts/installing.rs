@@ -298,7 +298,10 @@ fn goes_back(host: &Host, mut installer: Command) -> anyhow::Result<()> {
 
 /// A server refuses the command that joins an agent, which would replace its URL and token.
 fn keeps_its_url(host: &Host, installer: impl Fn() -> Command) -> anyhow::Result<()> {
-    let joined = installer().arg("server").env("CORACLE_URL", "https://192.0.2.1:6443").output()?;
+    let mut joining = installer();
+    joining.arg("server").env("CORACLE_URL", "https://192.0.2.1:6443");
+    is_refused(&mut joining, "nothing is changed: the server token is needed")?;
+    let joined = joining.env("CORACLE_TOKEN", "secret").output()?;
     ensure!(joined.status.success(), "{}", String::from_utf8_lossy(&joined.stderr));
     is_refused(installer().env("CORACLE_URL", "https://192.0.2.2:6443"), "installed as server")?;
     let stored = host.run("cat /etc/coracle/coracle.env")?;

@@ -93,9 +93,10 @@ fn bad_joins(hosts: &[Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
         (format!("agent -s {NOWHERE} -t {token}"), &[NOWHERE, "no server answers", "firewall"]),
         (format!("server -s {NOWHERE} -t {token}"), &[NOWHERE, "no server answers", "firewall"]),
         (
-            format!("server -s {url} -t {token} --node-ip 172.30.8.99"),
+            format!("server -s {url} -t {token} --advertise-address 172.30.8.99"),
             &["cannot be reached at 172.30.8.99:2380", "--peer-port", "--node-ip"],
         ),
+        (format!("server -s {url} -t {token} --node-ip 172.30.8.99"), &["--node-ip 172.30.8.99", "no interface"]),
     ];
     for (line, parts) in cases {
         refused(stranger, line, parts)?;

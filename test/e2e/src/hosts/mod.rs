@@ -8,6 +8,7 @@ mod acme;
 mod add_ons;
 mod address_flags;
 mod addresses;
+mod agent_ports;
 pub mod application;
 mod availability;
 mod backup;

@@ -42,6 +42,9 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("certificates_of_ingresses_are_renewed", super::acme::renewed),
     ("signed_certificates_are_kept", super::acme::records::kept),
     ("owners_of_hosts_keep_their_certificates", super::acme::owners::keep_their_hosts),
+    ("agents_answer_for_ingresses", super::agent_ports::answer),
+    ("the_status_takes_the_clients_way", super::partial_faults::clients_way::is_taken),
+    ("an_air_gap_raises_no_alarm", super::partial_faults::clients_way::needs_no_way_out),
     ("nodes_judge_by_results", super::partial_faults::results::are_judged),
     ("partial_faults_of_links_are_named", super::partial_faults::of_links),
     ("partial_faults_of_ports_are_named", super::partial_faults::of_ports),
@@ -66,6 +69,9 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("verdicts_on_servers_have_remedies", super::verdicts::on_servers),
     ("verdicts_on_nodes_have_remedies", super::verdicts::on_nodes),
     ("verdicts_need_no_api", super::verdicts::without_the_api),
+    ("a_broken_server_names_only_itself", super::remedies::broken_servers::name_themselves),
+    ("remedies_mend_data_and_networks", super::remedies::data::are_mended),
+    ("remedies_mend_clocks_and_certificates", super::remedies::time::is_mended),
     ("a_power_cut_is_predicted", super::availability::predicted),
     ("machines_meet_behind_a_new_router", super::renumbering::behind_a_new_router),
     ("no_request_stops_a_server", super::growth::is_contained),
@@ -177,9 +183,10 @@ pub const LONG: &[(&str, Scenario)] = &[
 pub const BUSY: [&str; 1] = ["a_busy_machine_raises_no_alarm"];
 
 /// These need the preloaded library, for wrong clocks.
-pub const PRELOADED: [&str; 3] = [
+pub const PRELOADED: [&str; 4] = [
     "bad_joins_are_refused_and_tokens_live_and_end",
     "certificates_follow_a_leaping_clock",
+    "remedies_mend_clocks_and_certificates",
     "schedules_survive_a_fast_clock",
 ];
 

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use anyhow::ensure;
 
-use super::remedies::{Verdict, follow, until_clean, verdict, verdicts};
+use super::remedies::{agree, drop_packets, follow, only, restart, shows, until_clean, verdict, verdicts};
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use super::wireguard::tools::{WIREGUARD, start_device, start_pod};
@@ -60,25 +60,6 @@ pub fn without_the_api() -> anyhow::Result<()> {
     })
 }
 
-/// Waits until the cluster has one verdict, which has this reason and this text.
-fn only(witness: &Host, subject: &str, reason: &str, text: &str) -> anyhow::Result<Verdict> {
-    let found = verdict(witness, subject, text)?;
-    ensure!(found.reason == reason, "{found:?}");
-
-    // Its remedy can change while other faults end, such as a lost quorum.
-    eventually(|| {
-        let mut all = verdicts(witness)?;
-        ensure!(matches!(&all[..], [it] if it.subject == subject && it.reason == reason), "{all:?}");
-        Ok(all.remove(0))
-    })
-}
-
-fn shows(host: &mut Host, found: &Verdict, command: &str, text: &str) -> anyhow::Result<()> {
-    let printed = follow(host, &found.remedy, command)?;
-    ensure!(printed.contains(text), "{}: no {text:?} in {printed}", found.remedy);
-    Ok(())
-}
-
 fn publish(server: &Host, class: &str) -> anyhow::Result<()> {
     let k = server.kubectl()?;
     start_pod(&k, server)?;
@@ -91,15 +72,11 @@ fn serves(server: &Host) -> anyhow::Result<()> {
     until_clean(server)
 }
 
-fn drop_packets(host: &Host, packets: &str) -> anyhow::Result<()> {
-    let chain = "add chain inet fault in { type filter hook prerouting priority raw ; }";
-    host.run(&format!("nft add table inet fault ; {chain} ; add rule inet fault in {packets} drop")).map(drop)
-}
-
 fn taken_port(hosts: &mut [Host]) -> anyhow::Result<()> {
     let found = only(&hosts[0], "server-3", "IngressNotListening", "port 80: another program")?;
     shows(&mut hosts[2], &found, "ss", &format!("pid={}", std::process::id()))?;
     follow(&mut hosts[2], &found.remedy, "mkdir")?;
+    restart(&mut hosts[2], &found.remedy)?;
 
     let others = format!("{} {}", hosts[0].address, hosts[1].address);
     until_clean(&hosts[2])?;
@@ -128,11 +105,10 @@ fn lost_servers(hosts: &mut [Host]) -> anyhow::Result<()> {
     ensure!(subjects == ["", "server-2", "server-3"], "{subjects:?}");
 
     hosts[1].plug_in()?;
-    follow(&mut hosts[1], &found.remedy, "systemctl")?;
+    restart(&mut hosts[1], &found.remedy)?;
     let found = only(&hosts[0], "server-3", "ServerSilent", "")?;
     eventually(|| hosts[1].coracle("kubectl get --raw /readyz"))?;
-    // The flag stands for the answer at a terminal.
-    follow(&mut hosts[0], &found.remedy.replace("server-3`", "server-3 --yes`"), "coracle machine")?;
+    agree(&mut hosts[0], &found.remedy, "coracle machine")?;
     until_clean(&hosts[0])
 }
 

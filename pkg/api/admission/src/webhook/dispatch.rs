@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use async_trait::async_trait;
+use component_base::lasting::ProblemKind;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -21,6 +22,14 @@ use crate::settings::{MUTATING_WEBHOOKS, VALIDATING_WEBHOOKS};
 use crate::versions::RequestObjects;
 use crate::versions::VersionedObjects;
 use crate::{Attributes, Authorizer, DynamicPlugin, ObjectReader};
+
+const REFUSES_ALL: ProblemKind = ProblemKind::recent(
+    "WebhookFailing",
+    "Repair the program behind that webhook. If it is gone for good, delete its configuration, which \
+     `coracle kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations` lists; nothing then checks \
+     those requests. This entry ends a minute after the last failure.",
+)
+.of_cluster();
 
 /// All webhooks of the cluster.
 pub struct WebhookDispatcher {
@@ -123,6 +132,7 @@ impl WebhookDispatcher {
         let bytes = bytes.map_err(|why| WebhookFailure::NoAnswer(format!("failed to call webhook: {why}")))?;
         let question = SentReview { version: hook.version, uid: &uid, mutating };
         let answer = answer::read(&bytes, question).map_err(|why| WebhookFailure::NoAnswer(why.to_string()))?;
+        REFUSES_ALL.end(&hook.name);
         warn(a, &answer.warnings);
         for (key, value) in answer.annotations.as_object().into_iter().flatten() {
             a.annotate(format_args!("{}/{key}", hook.name), || value.as_str().unwrap_or_default().to_owned());
@@ -198,7 +208,15 @@ fn settle(
             a.annotate(format_args!("failed-open.{key}"), || hook.name.clone());
             Ok(())
         }
-        failure => Err(failure.into_error(&hook.name)),
+        failure => {
+            if let WebhookFailure::NoAnswer(why) = &failure {
+                let CompiledWebhook { name, configuration, .. } = hook;
+                let cause =
+                    format_args!("requests fail, because the webhook {name} of {configuration} does not answer: {why}");
+                REFUSES_ALL.note(name, cause);
+            }
+            Err(failure.into_error(&hook.name))
+        }
     }
 }
 

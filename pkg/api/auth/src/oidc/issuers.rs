@@ -6,6 +6,7 @@ use std::time::Duration;
 use apimachinery::UserInfo;
 use async_trait::async_trait;
 use component_base::clock::Clock;
+use component_base::lasting::ProblemKind;
 use parking_lot::RwLock;
 use tokio::task::JoinSet;
 
@@ -18,6 +19,12 @@ use super::validation::ValidatedConfig;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
 use crate::cache::BoundedCache;
 use crate::token::jwt::UnverifiedJwt;
+
+const NO_KEYS: ProblemKind = ProblemKind::recent(
+    "IssuerUnreachable",
+    "Repair that issuer, or the servers' way to it. They ask it again when one of its tokens is used.",
+)
+.of_cluster();
 
 const CACHED_TOKENS_MAX: usize = 8192;
 
@@ -253,7 +260,17 @@ impl TokenAuthenticator for OidcAuthenticator {
             Ok(user) => return user.is_some(),
             Err(OidcTokenError::Said(_)) => return false,
         };
-        issuer.source.refresh(&issuer.mapping.of.issuer, version).await.unwrap_or_else(|why| {
+        let url = &issuer.mapping.of.issuer.url;
+        let refreshed = issuer.source.refresh(&issuer.mapping.of.issuer, version).await;
+        // Between two attempts, the source answers at once that it has nothing new.
+        if !matches!(refreshed, Ok(false)) {
+            NO_KEYS.follow(
+                url,
+                format_args!("tokens of {url} are refused, because its keys cannot be fetched"),
+                &refreshed,
+            );
+        }
+        refreshed.unwrap_or_else(|why| {
             tracing::warn!(
                 issuer = issuer.mapping.of.issuer.url,
                 why = why.to_string(),

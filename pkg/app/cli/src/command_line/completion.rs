@@ -1,10 +1,12 @@
-//! Completion in shells. Their script asks this program at each Tab, so that it can offer the names of clusters.
+//! Completion in shells. Their script asks this program at each Tab, so that it can offer the names of settings, namespaces, nodes and clusters.
 
 use anyhow::Context as _;
 use clap::{Arg, Command, CommandFactory as _, ValueHint};
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
 use config::Cli;
+
+use super::candidates::CandidateKind;
 
 /// The script sets this variable to the name of its shell.
 const VARIABLE: &str = "CORACLE_COMPLETE";
@@ -26,30 +28,28 @@ fn script(shell: Shell) -> anyhow::Result<String> {
 
 /// If a script has started this process, prints the candidates and exits.
 pub fn answer_shell() {
-    CompleteEnv::with_factory(|| public(&Cli::command(), false)).var(VARIABLE).complete();
+    CompleteEnv::with_factory(|| public(&Cli::command(), &[])).var(VARIABLE).complete();
 }
 
-/// A copy without the internal commands, which clap offers if nothing else matches.
-fn public(command: &Command, is_dev: bool) -> Command {
-    let is_dev = is_dev || command.get_name() == "dev";
-    let arguments = command.get_arguments().cloned().map(|it| if is_dev { with_names(it) } else { it });
-    let inner = command.get_subcommands().filter(|inner| !inner.is_hide_set()).map(|inner| public(inner, is_dev));
+/// A copy without the internal commands, which clap offers if nothing else matches. `path` leads to `command`.
+fn public(command: &Command, path: &[&str]) -> Command {
+    let arguments = command.get_arguments().cloned().map(|argument| with_candidates(path, argument));
+    let inner = command.get_subcommands().filter(|inner| !inner.is_hide_set());
 
     Command::new(&*command.get_name().to_owned().leak())
         .about(command.get_about().cloned().unwrap_or_default())
         .args(arguments)
         .groups(command.get_groups().cloned())
-        .subcommands(inner)
+        .subcommands(inner.map(|inner| public(inner, &[path, &[inner.get_name()]].concat())))
 }
 
-fn with_names(argument: Arg) -> Arg {
-    let names = match argument.get_value_names().and_then(<[_]>::first).map(|name| name.as_str()) {
-        Some("CLUSTER") => dev_cluster::cluster_names,
-        Some("NODE") => dev_cluster::node_names,
-        Some("IMAGE") if argument.is_positional() => return argument.value_hint(ValueHint::FilePath),
-        _ => return argument,
-    };
-    argument.add(ArgValueCandidates::new(move || names().into_iter().map(CompletionCandidate::new).collect::<Vec<_>>()))
+fn with_candidates(path: &[&str], argument: Arg) -> Arg {
+    if path == ["dev", "load"] && argument.is_positional() {
+        return argument.value_hint(ValueHint::FilePath);
+    }
+    let Some(kind) = CandidateKind::of(path, &argument) else { return argument };
+    argument
+        .add(ArgValueCandidates::new(move || Vec::from_iter(kind.names().into_iter().map(CompletionCandidate::new))))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Parses the command line, with help, suggestions and completion for people.
 
+mod candidates;
 pub mod completion;
 mod help;
 mod overview;

@@ -41,6 +41,8 @@ pub struct K3sTranslation {
     /// The settings that have no meaning here, with the reasons.
     pub notes: Vec<(String, &'static str)>,
     pub problems: Vec<String>,
+    /// The files that the settings name are on another machine, so they only get a note.
+    pub skips_files: bool,
 }
 
 /// A boolean of YAML 1.1 or of Go's flags.
@@ -106,6 +108,9 @@ impl K3sTranslation {
                 for gate in items() {
                     self.check_gate(gate, source);
                 }
+            }
+            K3sFlagRule::File | K3sFlagRule::Directory if self.skips_files => {
+                self.notes.push((source.to_owned(), "The new machines need its files, unless you have copied them"));
             }
             K3sFlagRule::File => self.kubelet_file(Path::new(last)),
             K3sFlagRule::Directory => self.kubelet_directory(Path::new(last)),

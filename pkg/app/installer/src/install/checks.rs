@@ -11,7 +11,7 @@ use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::archive::Archive;
 use super::definition::ServiceDefinition;
-use super::{Installation, bundle, say};
+use super::{Installation, bundle, say, warn};
 use crate::killall::processes::Process;
 use crate::service::{Role, Service, ServiceManager};
 use crate::{is_from_debian_package, killall, require_root};
@@ -194,14 +194,16 @@ impl FutureService {
                 ];
                 let [installed, unpacked] = bundles.map(|bundle| bundle.join("bin").display().to_string());
                 let path = format!("{installed}:{}:{unpacked}", programs::search_path().display());
-                let mut invocation = invocation.clone();
+                let mut invocation = invocation.clone().before_installation();
                 invocation.environment.entry("PATH".to_owned()).or_insert(path);
 
-                if let Err(problem) = invocation.check_with(&installation.archive.program(), &["check-start"]) {
-                    let is_about_flags = definition.has_earlier_flags && format!("{problem}").contains(UNKNOWN_FLAG);
-                    let way_out =
-                        if is_about_flags { " (INSTALL_CORACLE_KEEP_FLAGS=0 forgets the earlier flags)" } else { "" };
-                    refuse(installation, &format!("{problem:#}{way_out}"))?;
+                match invocation.check_with(&installation.archive.program(), &["check-start"]) {
+                    Ok(warnings) => warnings.iter().for_each(|warning| warn(warning)),
+                    Err(problem) if definition.has_earlier_flags && problem.to_string().contains(UNKNOWN_FLAG) => {
+                        let way_out = "INSTALL_CORACLE_KEEP_FLAGS=0 forgets the earlier flags";
+                        refuse(installation, &format!("{problem:#} ({way_out})"))?;
+                    }
+                    Err(problem) => refuse(installation, &format!("{problem:#}"))?,
                 }
             }
             Ok(_) => {}
@@ -248,7 +250,7 @@ impl FutureService {
     pub fn try_pod(&self, installation: &Installation) -> anyhow::Result<()> {
         match &self.invocation {
             Ok(invocation) if installation.archive.has_command("installer") => {
-                invocation.check_with(&installation.program(), &["installer", "try-sandbox"])
+                invocation.check_with(&installation.program(), &["installer", "try-sandbox"]).map(drop)
             }
             _ => Ok(()),
         }

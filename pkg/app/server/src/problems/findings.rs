@@ -6,6 +6,7 @@ use admin_api::problem::{Problem, area};
 use rotation::{ServerReport, certificate_problems};
 use serde::{Deserialize, Serialize};
 
+use super::virtual_address::FailedPorts;
 use crate::peer_topic::NoAnswer;
 
 const STORE: &str = "store";
@@ -23,6 +24,7 @@ pub struct ServerFindings {
     /// The addresses at which its gateway should accept anybody.
     pub gateway: Vec<SocketAddr>,
     pub lacks_gateway: bool,
+    pub has_virtual_ip: bool,
     pub certificate_requests: acme::CertificateRequests,
     pub certificate_faults: Vec<gateway::CertificateFault>,
     pub keys: ServerReport,
@@ -39,6 +41,8 @@ pub struct AskedServer {
     pub findings: Result<ServerFindings, NoAnswer>,
     /// The ports of other servers to which this one cannot connect.
     pub cannot_reach: Vec<SocketAddr>,
+    /// `None` if it has not tried the virtual IP.
+    pub at_virtual_ip: Option<FailedPorts>,
 }
 
 impl AskedServer {
@@ -114,7 +118,7 @@ fn closed_ports(target: &AskedServer, servers: &[AskedServer]) -> Vec<Problem> {
         // A caller that alone misses this port on several servers has the fault itself.
         let misses_several = |it: &AskedServer| it.cannot_reach.iter().filter(|other| other.port() == port).count() > 1;
         let subject = match callers[..] {
-            [caller] if is_reached(address) && misses_several(caller) => &caller.name,
+            [caller] if (is_reached(address) || runs && witnesses.len() == 1) && misses_several(caller) => &caller.name,
             _ => name,
         };
 
@@ -127,10 +131,10 @@ fn closed_ports(target: &AskedServer, servers: &[AskedServer]) -> Vec<Problem> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    fn servers() -> [AskedServer; 3] {
+    pub fn servers() -> [AskedServer; 3] {
         [("a", 1), ("b", 2), ("c", 3)].map(|(name, host)| AskedServer {
             name: name.to_owned(),
             peer_address: Some(([192, 0, 2, host], 2380).into()),
@@ -138,6 +142,7 @@ mod tests {
             is_known_absent: false,
             findings: Ok(ServerFindings::default()),
             cannot_reach: Vec::new(),
+            at_virtual_ip: None,
         })
     }
 
@@ -174,6 +179,12 @@ mod tests {
     fn a_closed_way_out_is_the_fault_of_the_caller() {
         let mut servers = servers();
         servers[2].cannot_reach = servers[..2].iter().filter_map(|it| it.peer_address).collect();
+        assert_eq!(reasons(&servers), ["c ServerPortClosed"; 2]);
+
+        // The caller itself gets no answer from the others, but connects to their API.
+        for other in &mut servers[..2] {
+            (other.findings, other.is_known_absent) = (Err(NoAnswer::Silent), true);
+        }
         assert_eq!(reasons(&servers), ["c ServerPortClosed"; 2]);
     }
 

@@ -70,18 +70,14 @@ pub async fn add_own(context: &ServerContext, is_alone: bool, findings: &mut Ser
 
 /// `file` is the server's configuration file, if other servers can take its part.
 fn not_listening(name: &str, port: u16, failure: ErrorKind, file: Option<&Path>) -> Problem {
-    let (cause, cure) = match failure {
-        ErrorKind::AddrInUse => {
-            ("another program has it".to_owned(), format!("stop the program that `ss -ltnp sport = :{port}` shows"))
-        }
-        other => (other.to_string(), "check bind-address, and that Coracle runs as root".to_owned()),
-    };
+    let (cause, cure) = gateway::explain_closed_port(port, failure);
     let mut remedy = format!("On {name}, {cure}.");
     if let Some(file) = file {
         let directory = format!("{}.d", file.display());
         remedy.push_str(&format!(
             " Or leave all Ingresses to the other servers: \
-             `mkdir -p {directory} && echo 'disable+: [ingress]' >{directory}/no-ingress.yaml && systemctl restart coracle`."
+             `mkdir -p {directory} && echo 'disable+: [ingress]' >{directory}/no-ingress.yaml`. \
+             Then run `systemctl restart coracle`."
         ));
     }
 

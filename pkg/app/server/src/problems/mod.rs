@@ -1,10 +1,12 @@
 //! The problems that only the servers can find. Each server looks when it is asked, so nothing runs in between.
 
+mod api_services;
 mod findings;
 mod ingress_certificates;
 mod ingresses;
 pub mod metrics;
 mod recoveries;
+mod virtual_address;
 mod votes;
 
 use std::net::SocketAddr;
@@ -12,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::problem::{Problem, area};
+use component_base::lasting::{self, LastingProblem};
 use futures::future::join_all;
 use jiff::Timestamp;
 use reachability::ConnectivityRank;
@@ -20,6 +23,7 @@ use storage::{Answerer, Member, Storage};
 use tokio::net::TcpStream;
 
 use self::findings::{AskedServer, ServerFindings};
+use self::virtual_address::FailedPorts;
 use crate::backup_address::{self, BucketLocator};
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
@@ -28,6 +32,10 @@ use crate::peer_topic::{self, PeerTopic};
 const FINDINGS: PeerTopic = PeerTopic(b"findings:");
 /// The question has addresses, and the answer those that accept no connection.
 const CLOSED_PORTS: PeerTopic = PeerTopic(b"closed-ports:");
+/// The question has ports of the virtual IP, and the answer those that fail.
+const VIRTUAL_IP: PeerTopic = PeerTopic(b"virtual-ip:");
+/// The time for another device to answer two questions about a virtual IP.
+const RIVALS_WAIT: Duration = Duration::from_millis(300);
 const POLICIES_SHOWN: usize = 20;
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// The kernel repeats a lost SYN after a second.
@@ -47,18 +55,43 @@ impl ServerProblems {
     pub fn answerer(&self, others: Answerer) -> Answerer {
         let this = self.clone();
         let others = CLOSED_PORTS.answerer(others, |addresses| Box::pin(closed_among(addresses)));
+        let context = self.context.clone();
+        let others =
+            VIRTUAL_IP.answerer(others, move |ports| Box::pin(virtual_address::try_ports(context.clone(), ports)));
         FINDINGS.answerer(others, move |(): ()| Box::pin(this.clone().examine()))
     }
 
     async fn examine(self) -> ServerFindings {
         let mut findings = self.own_findings();
-        let (of_audit, of_disk, ()) = tokio::join!(
+        let (of_components, of_audit, of_disk, ()) = tokio::join!(
+            self.lasting_problems(),
             self.audit_problem(),
             backup_address::disk_problem(&self.context),
             ingresses::add_own(&self.context, self.storage.is_alone(), &mut findings)
         );
-        findings.problems.extend(of_audit.into_iter().chain(of_disk));
+        findings.problems.extend(of_audit.into_iter().chain(of_disk).chain(of_components));
+        findings.has_virtual_ip = virtual_address::is_here(&self.context).await;
         findings
+    }
+
+    async fn lasting_problems(&self) -> Vec<Problem> {
+        lasting::ask();
+        if self.context.current_options().virtual_addresses.is_used() {
+            tokio::time::sleep(RIVALS_WAIT).await;
+        }
+
+        let name = &self.context.node_name;
+        let describe = |LastingProblem { kind, cause }| match kind.is_of_cluster {
+            true => Problem::new(area::SERVERS, kind.reason, "", cause, kind.remedy),
+            false => Problem::new(
+                area::SERVERS,
+                kind.reason,
+                name,
+                format!("server {name}: {cause}"),
+                &kind.remedy.replace("UNIT", "coracle"),
+            ),
+        };
+        lasting::current().into_iter().map(describe).collect()
     }
 
     async fn audit_problem(&self) -> Option<Problem> {
@@ -129,7 +162,7 @@ impl ServerProblems {
 
     /// The response of `GET /v1-coracle/problems`. There is no `admin` until the server has started.
     pub async fn of_all(&self, admin: Option<&client::Client>) -> Vec<Problem> {
-        let members = peer_topic::members(&self.storage, &self.context.node_name).await;
+        let members = peer_topic::members_by_majority(&self.storage, &self.context.node_name).await;
         let mut servers = join_all(members.iter().map(|member| self.ask(member))).await;
 
         let trials = members.iter().zip(&servers).map(async |(member, server)| {
@@ -140,7 +173,10 @@ impl ServerProblems {
             }
             CLOSED_PORTS.ask(&self.storage, member, &ports, ANSWER_LIMIT).await
         });
-        let closed = join_all(trials).await;
+        let (closed, at_virtual_ip) = tokio::join!(join_all(trials), self.try_virtual_ip(&members, &servers));
+        for (server, failed) in servers.iter_mut().zip(at_virtual_ip) {
+            server.at_virtual_ip = failed;
+        }
         for (server, closed) in servers.iter_mut().zip(closed) {
             match closed {
                 Ok(closed) => server.cannot_reach = closed,
@@ -149,12 +185,17 @@ impl ServerProblems {
         }
 
         let mut problems = findings::judge(&servers, &self.context.node_name);
+        if let Some(address) = self.context.current_options().virtual_addresses.vip {
+            let api_port = self.context.options.api.https_listen_port;
+            problems.extend(virtual_address::judge(address, api_port, &servers, &problems));
+        }
         // The status of a server that is not ready says itself that no objects were checked.
         if let Some(admin) = admin
             && self.audit_problem().await.is_none()
         {
             let has_gateway = servers.iter().any(|it| !it.findings.as_ref().is_ok_and(|own| own.lacks_gateway));
             problems.extend(ingresses::unserved(admin, has_gateway).await);
+            problems.extend(api_services::unavailable(admin).await);
             if let Some(locator) = BucketLocator::new(&self.context, admin) {
                 problems.extend(locator.problem().await);
             }
@@ -172,6 +213,20 @@ impl ServerProblems {
         problems
     }
 
+    /// Each server's result, in the order of `members`. Servers of earlier versions have none.
+    async fn try_virtual_ip(&self, members: &[Member], servers: &[AskedServer]) -> Vec<Option<FailedPorts>> {
+        if self.context.current_options().virtual_addresses.vip.is_none() {
+            return Vec::new();
+        }
+
+        let ports = virtual_address::ports(servers, self.context.options.api.https_listen_port);
+        let trials = members.iter().zip(servers).map(async |(member, server)| {
+            server.findings.as_ref().ok()?;
+            VIRTUAL_IP.ask(&self.storage, member, &ports, ANSWER_LIMIT).await.ok()?
+        });
+        join_all(trials).await
+    }
+
     async fn ask(&self, member: &Member) -> AskedServer {
         AskedServer {
             name: member.name.clone(),
@@ -180,6 +235,7 @@ impl ServerProblems {
             is_known_absent: !member.reachable(),
             findings: FINDINGS.ask(&self.storage, member, &(), ANSWER_LIMIT).await,
             cannot_reach: Vec::new(),
+            at_virtual_ip: None,
         }
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use admission::{AccessDecision, AccessRequest};
+use agent::start_check::{can_create_in, in_flag};
 use anyhow::{Context as _, ensure};
 use apimachinery::{GroupResource, UserInfo};
 use component_base::Shutdown;
@@ -44,7 +45,7 @@ async fn security(mut options: ServerOptions) -> anyhow::Result<()> {
     stopped.trigger();
     let settings = SecuritySetup::read(&options, &stopped).await?.admission;
     if let Some(log) = log.filter(|log| log.as_os_str() != "-") {
-        check_writable(&log).with_context(|| format!("--audit-log-path {}", log.display()))?;
+        can_write(&log).with_context(|| in_flag("audit-log-path", &log))?;
     }
 
     let cluster = Arc::new(EmptyCluster);
@@ -52,12 +53,10 @@ async fn security(mut options: ServerOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_writable(file: &Path) -> anyhow::Result<()> {
-    let file = std::path::absolute(file)?;
-    let existing = file.ancestors().find(|path| path.exists()).unwrap_or(&file);
-    ensure!(!file.is_dir(), "it is a directory");
-    ensure!(existing == file || existing.is_dir(), "{} is no directory", existing.display());
-    Ok(rustix::fs::access(existing, rustix::fs::Access::WRITE_OK)?)
+pub(super) fn can_write(file: &Path) -> anyhow::Result<()> {
+    let is_directory = file.is_dir() || file.as_os_str().as_encoded_bytes().ends_with(b"/");
+    ensure!(!is_directory, "it is a directory");
+    if file.exists() { Ok(rustix::fs::access(file, rustix::fs::Access::WRITE_OK)?) } else { can_create_in(file) }
 }
 
 /// Lets the admission chain be built without a store.

@@ -9,7 +9,6 @@ use cluster_settings::{
 };
 use config::ServerOptions;
 use config::cluster_wide::RULES;
-use futures::future::BoxFuture;
 use join::ClusterClient;
 use join::protocol::SharedSettings;
 use membership::{ServerDirectory, reset};
@@ -36,17 +35,6 @@ pub struct StartSettings {
     pub(super) values: SettingValues,
     /// Whether the data directory had a cluster, so that no other one was asked.
     pub has_joined: bool,
-}
-
-/// Checks the values and files of the control plane that the next start will use.
-pub fn check_settings(options: &ServerOptions) -> BoxFuture<'_, anyhow::Result<()>> {
-    Box::pin(async move {
-        options.member.token.read()?;
-        let mut settings = StartSettings::of_last_run(options.clone())?;
-        let files = tempfile::tempdir().or_else(|_| tempfile::tempdir_in(&options.common.data_dir));
-        let files = files.context("cannot create a temporary directory")?;
-        settings.merge(files.path()).await.map(drop)
-    })
 }
 
 /// The record in the state of a snapshot. It is empty if an earlier version saved that.
@@ -88,6 +76,13 @@ impl StartSettings {
             Err(error) if settings.has_joined => settings.merge_newer(&files).await.ok_or(error)?,
             outcome => outcome?,
         };
+        Ok((settings, options))
+    }
+
+    /// The same without a change, and without asking another server. It copies the cluster's files to `files`.
+    pub(super) async fn predict(flags: ServerOptions, files: &Path) -> anyhow::Result<(Self, ServerOptions)> {
+        let mut settings = Self::of_last_run(flags)?;
+        let options = settings.merge(files).await?;
         Ok((settings, options))
     }
 

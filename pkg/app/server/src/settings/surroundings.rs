@@ -1,13 +1,11 @@
 //! The checks of a change that need the store or other machines. A refusal by them never stops a start.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::validation::is_dns1123_subdomain;
-use config::ServerOptions;
 use config::cluster_wide::RULES;
+use config::{ServerOptions, names};
 use storage::{ListOptions, Storage};
 
 use super::pod_network;
@@ -24,15 +22,11 @@ pub async fn check(
     keys: &[String],
 ) -> anyhow::Result<()> {
     let is_new = |key: &str| keys.iter().any(|changed| changed == key);
-    let is_name = |text: &str| is_dns1123_subdomain(text.to_lowercase().trim_end_matches('.')).is_empty();
     if is_new("cluster-domain") {
-        ensure!(is_name(&options.network.cluster_domain), "--cluster-domain must be a DNS name");
+        names::check_domain("cluster-domain", &options.network.cluster_domain)?;
     }
     if is_new("tls-san") {
-        for name in &options.api.tls_san {
-            let is_valid = is_name(name.trim_start_matches("*.")) || name.parse::<IpAddr>().is_ok();
-            ensure!(is_valid, "--tls-san {name:?} is neither a DNS name nor an IP address");
-        }
+        options.api.tls_san.iter().try_for_each(|name| names::check_certificate_name("tls-san", name))?;
     }
     if is_new("flannel-backend") {
         pod_network::check_port(storage, &options.node)?;
@@ -74,13 +68,6 @@ async fn check_addresses_are_free(storage: &Storage, options: &ServerOptions) ->
         }
     }
 
-    let Some(vip @ IpAddr::V4(_)) = flags.vip else { return Ok(()) };
-    for (_, net) in host::interfaces::outer_networks().await.iter().filter(|(_, net)| net.prefix_len() < 31) {
-        ensure!(
-            ![net.network(), net.broadcast()].contains(&vip),
-            "--vip {vip}: no machine of {} can have it",
-            net.trunc()
-        );
-    }
-    Ok(())
+    let Some(vip) = flags.vip else { return Ok(()) };
+    virtual_addresses::check_is_of_host(vip, &host::interfaces::outer_networks().await)
 }

@@ -26,7 +26,9 @@ pub const KEYS_KNOWN: &str = "coracle.dev/keys-known";
 /// Why a machine does not fit its cluster: the cause and the remedy, for the user who starts it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterMismatch {
-    #[error("this machine's clock is {seconds} s {side} the server's; set it (timedatectl set-ntp true) and try again")]
+    #[error(
+        "this machine's clock is {seconds} s {side} the server's; set it (with systemd: timedatectl set-ntp true) and try again"
+    )]
     Clock { seconds: u64, side: &'static str },
     #[error("--flannel-backend is {own}, the cluster has {cluster}: leave it out, agents get it from the servers")]
     Backend { own: String, cluster: String },

@@ -75,7 +75,12 @@ impl WishRefusal {
             Self::InvalidHost => "Correct the hostname.",
             Self::Wildcard => "Let cert-manager fetch it, or list the single hosts.",
             Self::NoRule => "Add a rule for it, or take it out of spec.tls.",
-            Self::OtherOwner(_) => return format!("Put the annotation {TLS_ACME} on its Ingress or Gateway there."),
+            Self::OtherOwner(_) => {
+                return format!(
+                    "Only its Ingress or Gateway there needs the annotation {TLS_ACME}. To move the host here, delete \
+                     that object, which ends its routes."
+                );
+            }
             Self::Reserved(ObjectKey { namespace, name }) => {
                 return format!(
                     "If its application is gone, run `coracle kubectl delete secret -n {namespace} {name}`."

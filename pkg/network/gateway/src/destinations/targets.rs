@@ -62,8 +62,10 @@ impl Destinations {
         targets
     }
 
-    pub(super) fn is_of_server(&self, ip: IpAddr) -> bool {
+    pub(super) fn is_of_gateway(&self, address: SocketAddr) -> bool {
+        let ip = address.ip().to_canonical();
         self.virtual_address == Some(ip)
+            || (self.is_on_agents && !self.indices().nodes.get(&ip.to_string()).is_empty())
             || self.servers.list().iter().any(|server| server.addresses().any(|own| own == ip))
             || is_local(ip)
     }

@@ -2,19 +2,22 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use acme::AskerKind;
 use apimachinery::validation::is_dns1123_subdomain;
 use client::ObjectKey;
 use component_helpers::gateways::CONTROLLER;
+use gateway_proxy::notices::{EventNotice, PendingNotices};
 use gateway_proxy::owner::NamespaceList;
 use gateway_proxy::site::ListenerAddress;
 
 use super::attach::PARENTS_MAX;
+use super::class::CLASS;
 use super::kinds::GatewayApiSnapshot;
 use super::listeners::{LISTENERS_MAX, do_hosts_meet};
-use super::plan::{GatewayPlan, own_gateways};
+use super::plan::{GatewayPlan, PlannedRoute, own_gateways};
 use super::route_types::{Route, RouteMatch, RouteRule};
 use super::types::{Gateway, Listener};
-use crate::acme_annotations::CertificateUser;
+use crate::acme_annotations::{CertificateUser, TLS_ACME, has_tls_acme};
 use crate::certificate_wishes::{GatewayListeners, HttpsListener};
 use crate::host_owners::{HostClaim, HostOwners, shared_with};
 use crate::served_certificates::{TlsHost, UnusableSecret};
@@ -59,6 +62,21 @@ impl GatewayApiSnapshot {
     /// The Gateways of this controller, each with the listeners that end TLS.
     pub fn https_listeners(&self) -> Vec<GatewayListeners<'_>> {
         own_gateways(self).into_iter().map(https_listeners).collect()
+    }
+
+    /// Tells the Gateways that ask for certificates, but name a class that does not exist.
+    pub fn report_missing_classes(&self, findings: &mut PendingNotices) {
+        let classes: HashSet<_> = self.classes.iter().map(|class| class.metadata.name.as_str()).collect();
+        // Until Coracle's own class is there, the classes may not be read yet.
+        for gateway in self.gateways.iter().filter(|_| classes.contains(CLASS)) {
+            let (user, class) = (CertificateUser::gateway(&gateway.metadata), &gateway.spec.gateway_class_name);
+            if user.asks() && !classes.contains(class.as_str()) {
+                let text = format!(
+                    "Coracle orders no certificate: the GatewayClass {class:?} does not exist. Name the class {CLASS:?}."
+                );
+                user.report(findings, [EventNotice::NoCertificate(text)]);
+            }
+        }
     }
 }
 
@@ -135,6 +153,27 @@ impl<'a> GatewayPlan<'a> {
         let mut hosts: BTreeSet<_> = named.map(|host| host.to_ascii_lowercase()).collect();
         hosts.insert(own);
         hosts
+    }
+
+    /// Tells the routes that have the annotation in place of their Gateway, as after a conversion of an Ingress.
+    pub fn report_asking_routes(&self, findings: &mut PendingNotices) {
+        for PlannedRoute { kind, route, .. } in &self.routes {
+            if !has_tls_acme(&route.metadata.annotations) {
+                continue;
+            }
+
+            let parents = route.spec.parent_refs.iter().take(PARENTS_MAX);
+            let own = parents.filter_map(|parent| self.gateways.get(&parent.gateway(route)));
+            let silent = own.map(|own| &own.gateway.metadata).filter(|one| !CertificateUser::gateway(one).asks());
+            let notices = silent.map(|gateway| {
+                EventNotice::NoCertificate(format!(
+                    "Coracle orders no certificate for a route. Put the annotation {TLS_ACME} on the Gateway {}, and \
+                     give it a listener for HTTPS with the route's host.",
+                    gateway.key()
+                ))
+            });
+            findings.add_for(AskerKind::Gateway.api_version(), kind.name(), &route.metadata, notices);
+        }
     }
 
     /// The places at which a CA asks for the challenges of a Gateway's hosts, whether or not a listener has that port.

@@ -8,6 +8,16 @@ const DAY: i64 = 24 * 60 * 60;
 
 /// The faults of the hosts `a.example` and `b.example`, which both get a certificate for `name`.
 fn faults(name: &str, lifetime: i64, left: i64, maker: CertificateMaker) -> Vec<CertificateFault> {
+    faults_with_refusal(name, lifetime, left, maker, None)
+}
+
+fn faults_with_refusal(
+    name: &str,
+    lifetime: i64,
+    left: i64,
+    maker: CertificateMaker,
+    refusal: Option<&str>,
+) -> Vec<CertificateFault> {
     let facts = CertificateFacts {
         is_ca: false,
         not_before: left - lifetime,
@@ -31,7 +41,7 @@ fn faults(name: &str, lifetime: i64, left: i64, maker: CertificateMaker) -> Vec<
     for host in &hosts {
         faults.check(host, Some(&served));
     }
-    faults.describe()
+    faults.describe(&refusal.map(|text| (secret.clone(), text.to_owned())).into_iter().collect())
 }
 
 #[test]
@@ -72,4 +82,11 @@ fn the_remedy_fits_the_maker() {
         let found = faults("*.example", 90 * DAY, 0, maker);
         assert!(found[0].remedy.contains(expected), "{found:?}");
     }
+}
+
+#[test]
+fn a_refusal_is_the_remedy_only_for_what_coracle_has_fetched() {
+    let remedy = |maker| faults_with_refusal("*.example", 90 * DAY, DAY, maker, Some("It is off.")).remove(0).remedy;
+    assert_eq!(remedy(CertificateMaker::Coracle), "It is off.");
+    assert!(remedy(CertificateMaker::Other).starts_with("Get a new certificate"));
 }

@@ -43,6 +43,7 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
             by_headers: vec!["127.0.0.1/32".parse().unwrap()],
             ..Default::default()
         },
+        agents: None,
         redirects_to_https: false,
         default_certificate: None,
         acme: None,

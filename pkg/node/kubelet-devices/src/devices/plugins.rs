@@ -20,13 +20,20 @@ use super::{DeviceManager, RegisteredPlugin};
 /// A limit on resources, in case somebody registers without end.
 const RESOURCES_MAX: usize = 256;
 
+const NO_SOCKET: component_base::lasting::ProblemKind = component_base::lasting::ProblemKind::standing(
+    "DevicePluginsRefused",
+    "Repair what the error names, then run `systemctl restart UNIT` on that machine; its pods keep running.",
+);
+
 /// Wakes pods that may be waiting for a device.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// Serves registrations until it is dropped.
 pub async fn run(devices: Arc<DeviceManager>, wake: Wake) {
     let directory = &devices.directory;
-    let listener = match listen(directory) {
+    let listener = listen(directory);
+    NO_SOCKET.follow("", format_args!("device plugins cannot register in {}", directory.display()), &listener);
+    let listener = match listener {
         Ok(listener) => listener,
         Err(error) => {
             tracing::error!(directory = %directory.display(), %error, "device plugins cannot register");
@@ -37,6 +44,7 @@ pub async fn run(devices: Arc<DeviceManager>, wake: Wake) {
         RegistrationServer::new(RegistrationService { devices: devices.clone(), wake, followed: Mutex::default() });
     let error = device_plugin::serve(listener, service).await;
     tracing::error!(%error, "device plugins cannot register any more");
+    NO_SOCKET.note("", format_args!("device plugins cannot register any more: {error}"));
 }
 
 /// Plugins notice a new kubelet when its socket is recreated, or when their own is gone.

@@ -19,6 +19,7 @@ use std::time::Duration;
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::durable;
+use component_base::lasting::ProblemKind;
 use component_base::programs::{self, find};
 use component_base::proxy::ProxySettings;
 use cri::{RemoteRuntime, RuntimeService as _};
@@ -34,6 +35,11 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_FIRST: Duration = Duration::from_millis(10);
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
+const NOT_STARTING: ProblemKind = ProblemKind::repeating(
+    "RuntimeNotStarting",
+    "Repair what the error names; `coracle check-config` on that machine lists what it lacks. The node keeps trying.",
+);
 
 /// The locations and settings of the private containerd.
 #[derive(Clone, Debug)]
@@ -225,7 +231,9 @@ pub async fn supervise(options: &ContainerdOptions, shutdown: &Shutdown) -> Resu
                 if stop.race(tokio::time::sleep(RESTART_DELAY)).await.is_none() {
                     return;
                 }
-                match start_or_adopt(&options, &watched).await {
+                let started = start_or_adopt(&options, &watched).await;
+                NOT_STARTING.follow("", "it cannot start containerd", &started);
+                match started {
                     Ok(started) => {
                         process = started;
                         break;

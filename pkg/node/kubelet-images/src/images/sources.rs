@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use component_base::lasting::ProblemKind;
 use component_base::task;
 use cri::v1;
 use futures::FutureExt as _;
@@ -111,7 +112,14 @@ impl ImageManager {
     }
 
     fn refresh_registries(&self, failures: &mut Vec<String>) {
-        if let Some(Err(error)) = self.sources.private.as_ref().map(containerd::ContainerdOptions::refresh_registries) {
+        const INVALID: ProblemKind =
+            ProblemKind::recent("RegistriesInvalid", "Correct that file. The node reads it again for its next pull.");
+        let Some(refreshed) = self.sources.private.as_ref().map(containerd::ContainerdOptions::refresh_registries)
+        else {
+            return;
+        };
+        INVALID.follow("", "it keeps its earlier registries", &refreshed);
+        if let Err(error) = refreshed {
             failures.push(format!("the node keeps its earlier registries: {error}"));
             warn_once!((), error, "cannot apply registries.yaml; the earlier settings stay");
         }

@@ -11,6 +11,7 @@ use apimachinery::image::stored_name;
 use apimachinery::json;
 use apimachinery::text::{SettingsError, read_settings};
 use component_base::durable;
+use component_base::lasting::ProblemKind;
 use component_base::task::spawn_blocking;
 use component_base::watcher::PathWatcher;
 use cri::ImageService;
@@ -25,6 +26,11 @@ use super::{Error, add_archive, add_other_names, read_archive};
 const OF_DIRECTORY: &str = "imported-images.json";
 /// Another file, because another process writes it.
 const OF_COMMANDS: &str = "imported-by-command.json";
+
+const NOT_IMPORTED: ProblemKind = ProblemKind::standing(
+    "ImagesNotImported",
+    "Copy that file there again, or move it away. The node reads it again by itself.",
+);
 
 /// The result of importing a file, so that it is not imported again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +111,7 @@ async fn import_all(
     let mut known: BTreeMap<PathBuf, ImportRecord> = read(&records);
     // A registry can bring these back, so they are kept only while they are listed.
     known.retain(|path, _| !is_list(path));
+    NOT_IMPORTED.end_all();
     for (path, mut record) in files {
         if is_list(&path) {
             match read_list(&path) {
@@ -129,7 +136,11 @@ async fn import_all(
                 record.names = names;
                 known.insert(path, record);
             }
-            Err(error) => tracing::error!(path = %path.display(), %error, "skipping archive that cannot be imported"),
+            Err(error) => {
+                tracing::error!(path = %path.display(), %error, "skipping archive that cannot be imported");
+                let file = path.display().to_string();
+                NOT_IMPORTED.note(&file, format_args!("it cannot import the images of {file}: {error}"));
+            }
         }
     }
     if known != read(&records)

@@ -42,6 +42,7 @@ fn routes() -> Vec<(&'static [&'static str], MethodRouter<Arc<ServerContext>>)> 
         (&["/run/{namespace}/{pod}/{container}", "/run/{namespace}/{pod}/{uid}/{container}"], post(stream::run)),
         (&["/portForward/{namespace}/{pod}", "/portForward/{namespace}/{pod}/{uid}"], any(stream::port_forward)),
         (&["/localVolumes", "/localVolumes/{*directory}"], put(local_volume).delete(local_volume)),
+        (&[failover::node_faults::START_CHECK_PATH], post(start_check)),
         (&[volume_api::inventory::PATH], post(volume_inventory).delete(prune_volume)),
     ]
 }
@@ -90,6 +91,11 @@ async fn volume_inventory(state: ServerState, body: Bytes) -> Response {
 
 async fn prune_volume(state: ServerState, body: Bytes) -> Response {
     volume_requests::remove(&state, &body).await.into_response()
+}
+
+async fn start_check(state: ServerState) -> Response {
+    component_base::lasting::ask();
+    json(&crate::start_check::check_now(&state.kubelet).await)
 }
 
 async fn resource_metrics(state: ServerState) -> Response {

@@ -1,7 +1,7 @@
 //! Decides whether this node can start pods.
 //!
 //! An error does not say whether the pod or the machine is at fault. So a failed start is only the reason for a [`trial`],
-//! and only trials decide. While pods start, or none is started, this does nothing.
+//! and only trials decide. The other reason is a request of `coracle status`. Without either, this does nothing.
 
 #[cfg(test)]
 mod tests;
@@ -11,13 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use failover::node_faults::{self, PODS_CANNOT_START};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::trial::{TrialError, TrialPod};
 use crate::kubelet::Kubelet;
 
 const FAILURES_MIN: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(5);
+/// The same while the status waits, and the longest time that it waits.
+const SHORT_PAUSE: Duration = Duration::from_millis(500);
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// The pause after a verdict. It is longer for each sandbox that the runtime cannot remove.
 const REST: Duration = Duration::from_secs(15);
 const HUNG: Duration = Duration::from_secs(40);
@@ -35,10 +38,21 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     publish(&kubelet, Ok(()));
 
     loop {
-        kubelet.starts.failed.notified().await;
+        kubelet.starts.trial_wanted.notified().await;
         try_until_passed(&kubelet).await;
         sleep(REST).await;
     }
+}
+
+/// Returns the cause if pods cannot start. A trial that has just ended counts for this request, too.
+pub async fn check_now(kubelet: &Kubelet) -> Option<String> {
+    let mut ended = kubelet.starts.trial_ended.subscribe();
+    if ended.borrow_and_update().is_none_or(|at| at.elapsed() >= REST) {
+        kubelet.starts.trial_wanted.notify_one();
+        // After a slow trial, the verdict is in the node's condition.
+        let _ = timeout(ANSWER_LIMIT, ended.changed()).await;
+    }
+    kubelet.config.start_health.borrow().clone()?.err()
 }
 
 async fn try_until_passed(kubelet: &Kubelet) {
@@ -58,10 +72,16 @@ async fn try_until_passed(kubelet: &Kubelet) {
         }
 
         let kept = pod.remove().await;
+        let ended = &kubelet.starts.trial_ended;
+        if outcome.is_ok() || !(1..FAILURES_MIN).contains(&failures) {
+            ended.send_replace(Some(Instant::now()));
+        }
         if outcome.is_ok() {
             return;
         }
-        sleep(if failures < FAILURES_MIN { PAUSE } else { REST * (1 + kept) }).await;
+
+        let pause = if failures > 0 && ended.receiver_count() > 0 { SHORT_PAUSE } else { PAUSE };
+        sleep(if failures < FAILURES_MIN { pause } else { REST * (1 + kept) }).await;
     }
 }
 

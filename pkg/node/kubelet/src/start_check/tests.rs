@@ -48,6 +48,20 @@ async fn a_broken_pod_costs_one_trial_and_condemns_no_node() {
     assert!(bench.fake.list_pod_sandboxes(None).await.unwrap().is_empty());
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_status_finds_a_fault_before_any_pod_does() {
+    let bench = checked_node("asked").await;
+    for _ in 0..2 {
+        assert_eq!(check_now(&bench.kubelet).await, None);
+        assert_eq!(bench.called(TRIAL), 1);
+    }
+
+    bench.fake.fail("start_container", u32::MAX);
+    tokio::time::advance(REST).await;
+    let cause = check_now(&bench.kubelet).await;
+    assert_eq!(cause.as_deref(), Some("new pods do not start: planted failure of start_container"));
+}
+
 #[test]
 fn a_cause_has_no_ids() {
     let error = format!("open /run/{}/1798900000.log: status 1", "0a".repeat(32));

@@ -72,7 +72,7 @@ async fn a_bit_that_flipped_in_one_memory_is_found_and_that_member_gives_its_sta
     let known = node.integrity();
     assert!(known.own && !known.unclear && known.revision == revision, "{known:?}");
     let problem = known.problem().unwrap();
-    assert!(problem.contains(&format!("revision {revision}")) && problem.contains("server remove"), "{problem}");
+    assert!(problem.contains(&format!("revision {revision}")) && problem.contains("machine rejoin"), "{problem}");
     assert_eq!(states.len(), 3);
     let shown = cluster.nodes[&others[0]].states().await;
     let (_, report) = shown.iter().find(|(member, _)| member.id == wrong).unwrap();

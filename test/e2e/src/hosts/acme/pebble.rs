@@ -136,7 +136,8 @@ impl Pebble {
         shell(&format!("kill -{signal} {}", self.dns.id())).map(drop)
     }
 
-    /// The number of orders in which the CA has begun to validate this name.
+    /// The number of orders in which the CA has begun to validate this name. Even when told not to, Pebble reuses an
+    /// earlier success in one order of 100, so count renewals with [`Self::signed`].
     pub fn validations(&self, name: &str) -> anyhow::Result<usize> {
         let log = fs::read_to_string(&self.log)?;
         let is_its_task = |line: &&str| line.contains("Pulled a task") && line.contains(&format!("\"{name}\""));

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 
 use super::{restart, until_settled};
-use crate::hosts::remedies::{follow, until_clean, verdict};
+use crate::hosts::remedies::{self, follow, until_clean, verdict};
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{hosts, start, step};
 use crate::hosts::tunnels::run_pods;
@@ -180,11 +180,11 @@ fn unset_without_quorum(servers: &mut [Host]) -> anyhow::Result<()> {
 
     let advice = servers[0].coracle("settings unset audit-policy-file audit-log-path")?;
     let error = failed_start(&servers[1])?;
-    follow(&mut servers[0], &advice, "systemctl")?;
+    remedies::restart(&mut servers[0], &advice)?;
 
     ensure!(servers[1].coracle("settings list")?.contains("audit-log-path"), "a stopped server has no list");
     let advice = follow(&mut servers[1], &error, "coracle settings unset")?;
-    follow(&mut servers[1], &advice, "systemctl")?;
+    remedies::restart(&mut servers[1], &advice)?;
     until_all_have(&servers[..2], "audit-log-path", "")?;
 
     servers[2].relaunch()?;

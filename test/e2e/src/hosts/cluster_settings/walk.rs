@@ -13,7 +13,8 @@ const VIP: &str = "172.30.8.200";
 const VALUES: &str =
     "tls-san=api.example runtime-config=scheduling.k8s.io/v1beta1=true vip=172.30.8.200 vip-spread=true
     load-balancer-addresses=172.30.8.210-172.30.8.219 trusted-proxies=172.30.9.0/24 trusted-proxy-header=X-Real-IP
-    proxy-protocol-from=172.30.9.9/32 redirect-to-https=true authentication-token-webhook-config-file=@webhook
+    proxy-protocol-from=172.30.9.9/32 redirect-to-https=true ingress-on-agents=true
+    authentication-token-webhook-config-file=@webhook
     acme-email=walk@example.com acme-directory=https://127.0.0.1:9/directory
     authentication-token-webhook-version=v1 authentication-token-webhook-cache-ttl=9s api-audiences=walk
     service-account-issuer=https://issuer.example service-account-jwks-uri=https://issuer.example/keys

@@ -24,6 +24,7 @@ metadata: {name: local-path-config, namespace: kube-system}
 data:
   helperPod.yaml: 'spec: {containers: [{image: coracle.invalid/busybox:test}]}'
 ";
+const K3S_UNIT: &str = "[Service]\nExecStart=/usr/local/bin/k3s server --node-ip 192.0.2.99 --node-label flag=k3s\n";
 const PENDING_POD: &str = "
 apiVersion: v1
 kind: Pod
@@ -74,12 +75,16 @@ fn install(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     let config = new.dir.join("etc/config.yaml");
     fs::write(copies.join("config.yaml"), fs::read_to_string(&config)? + "node-label: [from=k3s]\n")?;
     fs::remove_file(config)?;
+    let units = new.path(&format!("{HOME}/old/etc/systemd/system"));
+    fs::create_dir_all(&units)?;
+    fs::write(units.join("k3s.service"), K3S_UNIT)?;
 
     manual.follow(new, (FROM_K3S, "1. Bring your settings", 0), &[])?;
     manual.follow(new, (FROM_K3S, "2. Install Coracle", 0), &[])?;
     let k = new.kubectl()?;
     wait_nodes(&k, &mut hosts[..1], 1)?;
-    ensure!(k.run("get nodes -l from=k3s -o name")?.contains("server-1"), "the old settings have no effect");
+    let labelled = k.run("get nodes -l from=k3s,flag=k3s -o name")?;
+    ensure!(labelled.contains("server-1"), "the old settings have no effect");
     Ok(())
 }
 

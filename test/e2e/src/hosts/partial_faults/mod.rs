@@ -1,5 +1,6 @@
 //! Machines that half work. Either clients notice nothing, or `coracle status` names the machine and the cause.
 
+pub mod clients_way;
 pub mod results;
 mod table;
 

@@ -71,7 +71,8 @@ pub fn followed() -> anyhow::Result<()> {
         names.insert(0, format!("store.{ZONE}"));
         let with_gateway = step("renewal with a Gateway", || renewal::under_load(server, &visitor, &pebble, &names))?;
 
-        ensure!(pebble.validations(ZONE)? == 3, "the CA has validated the zone {} times", pebble.validations(ZONE)?);
+        ensure!(pebble.validations(ZONE)? > 0, "the CA has not validated the zone");
+        ensure!(pebble.signed()? == 3, "the CA has signed {} certificates", pebble.signed()?);
         names.iter().try_for_each(|name| never_ordered(&pebble, name))?;
         until_clean(server)?;
         summarize(&format!("two renewals lost none of {of_ingresses} and {with_gateway} requests"));
