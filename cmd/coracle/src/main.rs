@@ -19,10 +19,12 @@ use config::{Command, ServerOptions, config_file, log_filter};
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// By default, jemalloc keeps freed pages for ten seconds. After large objects, they were a third of the server's memory.
+/// It also takes four arenas for each core, and huge pages where the kernel offers them. Together, these quadruple the memory
+/// on sixteen cores.
 // SAFETY: jemalloc declares this symbol as a pointer to a C string, for programs to define.
 #[allow(unsafe_code)]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 20] = b"dirty_decay_ms:1000\0";
+static ALLOCATOR_OPTIONS: &[u8; 40] = b"dirty_decay_ms:1000,narenas:2,thp:never\0";
 
 /// Only this crate knows the commit, so a new commit rebuilds no other.
 const VERSION: &str = env!("CORACLE_VERSION");

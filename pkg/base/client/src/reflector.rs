@@ -38,6 +38,8 @@ use crate::{metrics, raw};
 
 /// The page size of lists.
 const PAGE: &str = "500";
+/// A page is in memory as a whole, and many Secrets are Helm's releases of up to a megabyte.
+const PAGE_OF_SECRETS: &str = "20";
 /// The maximum size of a watch event or list response. etcd limits objects to 1.5 MB.
 const EVENT_BYTES_MAX: usize = 16 << 20;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -208,7 +210,8 @@ struct ListPage<'a> {
 /// everything again in one response.
 async fn list(client: &Client, source: &ListWatchSource, sink: &mut dyn UntypedSink) -> Result<String, ListWatchError> {
     metrics::list(&source.path);
-    match list_paged(client, source, Some(PAGE), sink).await {
+    let has_secrets = source.path.ends_with("/secrets") && source.accept != ListWatchSource::METADATA_ONLY;
+    match list_paged(client, source, Some(if has_secrets { PAGE_OF_SECRETS } else { PAGE }), sink).await {
         Err(ListWatchError::Status { code: 410, .. }) => list_paged(client, source, None, sink).await,
         other => other,
     }

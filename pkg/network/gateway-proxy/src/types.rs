@@ -9,7 +9,8 @@ use component_helpers::meta::{DetailedMeta, ObjectMeta};
 use component_helpers::services::{ServicePort, ServiceSpec, ServiceStatus};
 use k8s_openapi::ByteString;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::json;
 
 use crate::protections::{SHARED_WITH, is_of_controller};
 
@@ -159,7 +160,7 @@ pub struct Secret {
 }
 
 /// They tell who has written a certificate.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct SecretAnnotations {
     #[serde(rename = "coracle.io/acme")]
@@ -204,4 +205,37 @@ impl From<BTreeMap<String, String>> for SecretData {
 
 client::cached!(Ingress, "networking.k8s.io", "v1", "ingresses", at metadata);
 client::cached!(Service, "", "v1", "services", at metadata);
-client::cached!(Secret, "", "v1", "secrets", at metadata);
+client::cached!(Secret, "", "v1", "secrets", at metadata; saved as saved_secret);
+
+/// Keeps the other values, such as Helm's releases, off the disk and out of the memory that writes to it.
+fn saved_secret(object: &str) -> serde_json::Result<String> {
+    let Secret { metadata, data } = apimachinery::json::from_str(object)?;
+    let known = [("tls.crt", &data.certificate.0[..]), ("tls.key", &data.key.0), ("auth", data.auth.as_bytes())];
+    let hashes = data.hashes.iter().map(|(user, hash)| (user.as_str(), hash.as_bytes()));
+    let values = known.into_iter().chain(hashes).filter(|(_, value)| !value.is_empty());
+
+    let ObjectMeta { name, namespace, resource_version, annotations, .. } = metadata;
+    let metadata =
+        json!({"name": name, "namespace": namespace, "resourceVersion": resource_version, "annotations": annotations});
+    let data = BTreeMap::from_iter(values.map(|(key, value)| (key, STANDARD.encode(value))));
+    Ok(json!({"metadata": metadata, "data": data}).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_saved_secret_has_only_what_the_gateway_reads() {
+        let values = [("tls.crt", "c"), ("tls.key", "k"), ("auth", "a:b"), ("ann", "$2y$1"), ("release", "other")];
+        let data = BTreeMap::from(values.map(|(key, value)| (key, STANDARD.encode(value))));
+        let annotations = json!({"coracle.io/acme": "mark", "note": "other"});
+        let metadata = json!({"name": "s", "namespace": "n", "resourceVersion": "7", "annotations": annotations});
+        let whole = json!({"metadata": metadata, "data": data}).to_string();
+
+        let saved = saved_secret(&whole).unwrap();
+        let read = |text| format!("{:?}", serde_json::from_str::<Secret>(text).unwrap());
+        assert_eq!(read(&saved), read(&whole));
+        assert!(!saved.contains("release") && !saved.contains("note"), "{saved}");
+    }
+}

@@ -13,6 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 
 use super::flip::flipped_bit;
@@ -76,6 +77,12 @@ pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<RecoveredLo
     }
     state.flushed = state.last;
     state.evict(config.cache_bytes);
+    // The entries are slices of their segments' buffers, and would keep all of those in memory.
+    for entry in &mut state.cache {
+        if let EntryPayload::Normal(command) = &mut entry.payload {
+            command.0 = Bytes::copy_from_slice(&command.0);
+        }
+    }
     let offset = newest.map(|_| last.end);
     Ok(RecoveredLog { state, position: WritePosition { offset, number, next_segment }, committed: recovery.committed })
 }
