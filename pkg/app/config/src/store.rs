@@ -16,7 +16,7 @@ use crate::scope::{CLUSTER, MACHINE};
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Store")]
 pub struct StoreOptions {
-    /// Maximum size of the store, which is held in memory. A full store accepts only deletions and other writes that
+    /// Maximum size of the store, which is held in memory. The smallest server's memory may lower it. A full store accepts only deletions and other writes that
     /// free space. 0 disables the limit; above 8Gi is not recommended
     #[arg(long, value_name = "SIZE", default_value = "2Gi", value_parser = parse_size, add = CLUSTER)]
     pub store_quota: u64,

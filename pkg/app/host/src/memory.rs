@@ -50,23 +50,43 @@ pub fn room() -> usize {
     machine.into_iter().chain(groups).min().unwrap_or(usize::MAX)
 }
 
-/// `membership` is the text of `/proc/self/cgroup`.
+/// The memory of the machine, or the limit of a cgroup of this process if that is less, and the machine's swap.
+pub fn size_and_swap() -> Option<(u64, u64)> {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let machine = read("/proc/meminfo");
+    let [size, swap] =
+        ["MemTotal:", "SwapTotal:"].map(|name| field(&machine, name).map(|kib| kib.saturating_mul(1024)));
+    let groups = limited_cgroups(Path::new(crate::cgroups::ROOT), &read("/proc/self/cgroup"));
+    let size = size.into_iter().chain(groups.iter().map(|group| group.limit)).min()?;
+    Some((size as u64, swap.unwrap_or(0) as u64))
+}
+
+struct LimitedCgroup {
+    limit: usize,
+    /// Without the page cache.
+    usage: usize,
+}
+
 fn room_in_cgroups(root: &Path, membership: &str) -> Option<usize> {
+    limited_cgroups(root, membership).iter().map(|group| group.limit.saturating_sub(group.usage)).min()
+}
+
+/// `membership` is the text of `/proc/self/cgroup`.
+fn limited_cgroups(root: &Path, membership: &str) -> Vec<LimitedCgroup> {
     let group_after = |start| membership.lines().find_map(|line| line.split_once(':')?.1.strip_prefix(start));
     let (root, group, [limit, usage], prefix) = match group_after("memory:/") {
-        Some(group) => (root.join("memory"), group, ["memory.limit_in_bytes", "memory.usage_in_bytes"], "total_"),
-        None => (root.to_owned(), group_after(":/")?, ["memory.max", "memory.current"], ""),
+        Some(group) => (root.join("memory"), Some(group), ["memory.limit_in_bytes", "memory.usage_in_bytes"], "total_"),
+        None => (root.to_owned(), group_after(":/"), ["memory.max", "memory.current"], ""),
     };
-
-    let room_in = |group: &Path| {
+    let describe = |group: &Path| {
         let read = |file| std::fs::read_to_string(root.join(group).join(file)).ok();
         let number = |file| read(file)?.trim().parse::<usize>().ok();
         let limit = number(limit).filter(|limit| *limit < UNLIMITED)?;
         let counters = read("memory.stat")?;
         let cache = ["active_file", "inactive_file"].map(|name| field(&counters, &format!("{prefix}{name}")));
-        Some(limit.saturating_sub(number(usage)?.saturating_sub(cache.into_iter().flatten().sum())))
+        Some(LimitedCgroup { limit, usage: number(usage)?.saturating_sub(cache.into_iter().flatten().sum()) })
     };
-    Path::new(group).ancestors().filter_map(room_in).min()
+    group.iter().flat_map(|group| Path::new(group).ancestors()).filter_map(describe).collect()
 }
 
 /// The number after the first word of a line.

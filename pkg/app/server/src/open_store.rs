@@ -61,6 +61,8 @@ pub async fn open(
     config.timing = options.store.timing()?;
     config.version = store_report::version();
     config.quota_bytes = options.store.store_quota;
+    config.memory =
+        host::memory::size_and_swap().map(|(bytes, swap_bytes)| storage::MemberMemory { bytes, swap_bytes });
     config.quota_exempt = registry::VITAL_KEYS.map(str::to_owned).into();
     // The quota of a full store must be able to grow.
     config.quota_exempt.push(cluster_settings::STORE_KEY.to_owned());

@@ -1,6 +1,8 @@
 //! What this server reports about the store: to `coracle store status`, `coracle status` and `/readyz`.
 
-use admin_api::store::{StoreMember, StoreReport, StoreStatistics};
+use admin_api::problem::{Problem, area};
+use admin_api::remedies;
+use admin_api::store::{StoreMember, StoreReport, StoreStatistics, format_size};
 use storage::{StateReport, Storage};
 
 /// The version that this server reports to the others, with the commit if the build knows it.
@@ -17,6 +19,8 @@ pub async fn all_members(storage: &Storage) -> StoreReport {
     let mut states = storage.states().await;
     states.sort_by(|a, b| a.0.name.cmp(&b.0.name));
     let known = storage.integrity();
+    let statistics =
+        |report| StoreStatistics { limited_by_memory: storage.statistics().is_limited_by_memory, ..statistics(report) };
     let members = states
         .into_iter()
         .map(|(member, report)| StoreMember::new(member.name, member.leader, report.map(statistics)))
@@ -38,6 +42,7 @@ fn statistics(report: StateReport) -> StoreStatistics {
         checkpoint_failures: report.checkpoint_failures,
         quota_bytes: report.quota_bytes,
         full: report.quota_alarm,
+        limited_by_memory: false,
         digest: report.digest.map(|digest| digest.to_string()),
         problem: report.problem,
         disk_problem: report.disk_problem,
@@ -60,7 +65,12 @@ pub fn warnings(storage: &Storage) -> Vec<String> {
     let known = storage.integrity();
     let mut warnings = Vec::new();
     if storage.is_full() {
-        warnings.push("the store is full (--store-quota)".to_owned());
+        let limit = if storage.statistics().is_limited_by_memory {
+            "for the smallest server's memory"
+        } else {
+            "(--store-quota)"
+        };
+        warnings.push(format!("the store is full {limit}"));
     }
     if known.unclear {
         warnings.extend(known.problem());
@@ -69,6 +79,17 @@ pub fn warnings(storage: &Storage) -> Vec<String> {
         warnings.push(format!("the state of {names} differs from that of the majority at revision {}", known.revision));
     }
     warnings
+}
+
+/// The warning before the store is full.
+pub fn almost_full(storage: &Storage) -> Option<Problem> {
+    const PERCENT: u64 = 80;
+    let own = storage.statistics();
+    let used = own.store.bytes + own.store.ring_bytes as u64;
+    let message = format!("the store has {} of at most {}", format_size(used), format_size(own.quota_bytes));
+    let remedy = remedies::of_full_store(own.quota_bytes, own.is_limited_by_memory);
+    let is_close = own.quota_bytes > 0 && used > own.quota_bytes / 100 * PERCENT && !storage.is_full();
+    is_close.then(|| Problem::new(area::SERVERS, "StoreAlmostFull", "", message, &remedy))
 }
 
 /// All problems, including those of this server's own store.

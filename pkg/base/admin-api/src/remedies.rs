@@ -59,13 +59,18 @@ pub(crate) fn of_store(name: &str, own: &StoreStatistics, group: &ServerList, st
     } else if own.problem.is_some() || store.differing.iter().any(|other| other == name) {
         format!("Run `{}` on NAME. {REJOIN_LOSS}", rejoin_command(name, group))
     } else if own.full {
-        of_full_store(own.quota_bytes)
+        of_full_store(own.quota_bytes, own.limited_by_memory)
     } else {
         READ_LOG.to_owned()
     }
 }
 
-pub(crate) fn of_full_store(quota_bytes: u64) -> String {
+pub fn of_full_store(quota_bytes: u64, is_limited_by_memory: bool) -> String {
+    if is_limited_by_memory {
+        return "Delete objects that you no longer need, such as old revisions of Helm's releases. Or give the smallest server \
+            more memory, and run `systemctl restart coracle` there; pods keep running."
+            .to_owned();
+    }
     format!(
         "Run `coracle settings set store-quota={}Mi`, if the servers have that much free memory; they restart in turn, and \
          pods keep running. Or delete objects that you no longer need.",

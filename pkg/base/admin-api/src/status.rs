@@ -163,7 +163,7 @@ fn with_store_warnings(mut of_servers: Vec<Problem>, group: &ServerList, store: 
         let problem = match reports().find(|own| own.full).filter(|_| warning.starts_with("the store is full")) {
             Some(full) => {
                 // The quota is the cluster's, so no single server is at fault.
-                let remedy = remedies::of_full_store(full.quota_bytes);
+                let remedy = remedies::of_full_store(full.quota_bytes, full.limited_by_memory);
                 of_servers.retain(|problem| problem.remedy != remedy);
                 server_problem("StoreFailing", "", warning.clone(), &remedy)
             }

@@ -42,6 +42,9 @@ pub struct StoreStatistics {
     pub quota_bytes: u64,
     /// The store has reached its quota.
     pub full: bool,
+    /// The quota comes from the memory of the smallest server, and is below `store-quota`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub limited_by_memory: bool,
     pub digest: Option<String>,
     pub problem: Option<String>,
     pub disk_problem: Option<String>,
@@ -73,7 +76,9 @@ impl StoreReport {
             None if own.revision < self.revision => wrong.push("does not catch up".to_owned()),
             None => {}
         }
-        if own.full {
+        if own.full && own.limited_by_memory {
+            wrong.push("full for the smallest server's memory; delete unused objects, or add memory".to_owned());
+        } else if own.full {
             let quota = format_size(own.quota_bytes);
             wrong.push(format!("full: --store-quota is {quota}; delete unused objects, or give a larger one"));
         }

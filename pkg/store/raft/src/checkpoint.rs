@@ -401,6 +401,18 @@ pub(crate) fn inspect(
     }
 }
 
+/// The memory that the records of the file would take. Writes to `disk` if redb has to repair the file.
+pub(crate) fn weigh(disk: &dyn Disk) -> Result<u64, CheckpointError> {
+    let mut bytes = 0;
+    guarded(|| {
+        read(&open_file(disk.open(FILE, false)?)?, |_, record| {
+            bytes += record.map_or(0, |record| record.weight() as u64);
+            Ok(())
+        })
+    })?;
+    Ok(bytes)
+}
+
 fn unseal(key: &[u8], value: &[u8], sealed: bool) -> Result<Record, String> {
     let named = |what: &dyn std::fmt::Display| format!("the record of {}: {what}", String::from_utf8_lossy(key));
     let at = if sealed { value.len().saturating_sub(StateDigest::BYTES) } else { value.len() };
@@ -427,9 +439,11 @@ fn open(disk: &dyn Disk) -> Result<OpenDatabase, CheckpointError> {
     if was_left_open(&*file)? {
         write_again(&*file, 0..file.len()?)?;
     }
-    let database =
-        guarded(|| Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(RedbFile(file))?))?;
-    Ok(OpenDatabase { database, is_checked: false })
+    Ok(OpenDatabase { database: open_file(file)?, is_checked: false })
+}
+
+fn open_file(file: Arc<dyn DiskFile>) -> Result<Database, CheckpointError> {
+    guarded(|| Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(RedbFile(file))?))
 }
 
 /// Whether the last writer did not close the file, because its process died or a write failed. Some of what is read may

@@ -37,6 +37,10 @@ pub(crate) async fn checkpoint(core: &MemberCore) -> Result<(), CheckpointTaskEr
     let machine = core.machine.clone();
     if spawn_blocking(move || machine.write_checkpoint()).await?? {
         core.raft.trigger().snapshot().await?;
+        // openraft counts the entries that it keeps, whatever their size. It drops none that the checkpoint lacks.
+        if let Some(index) = core.log.end_of_excess(core.log_bytes_kept) {
+            core.raft.trigger().purge_log(index).await?;
+        }
     }
     Ok(())
 }

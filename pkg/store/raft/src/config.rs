@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::log::{LogConfig, SyncHistogram};
+use crate::memory::MemberMemory;
 use crate::peer::PeerConfig;
 use crate::timing::Timing;
 
@@ -26,6 +27,8 @@ pub struct Config {
     pub checkpoint_bytes: u64,
     /// Entries that a checkpoint leaves in the log, so that a peer that lags a little needs no snapshot.
     pub entries_kept: u64,
+    /// Of those entries, no more than about this many bytes stay.
+    pub log_bytes_kept: u64,
     /// Length of a log segment.
     pub segment_bytes: u64,
     /// Bytes of proposals that may be in flight.
@@ -37,6 +40,8 @@ pub struct Config {
     /// Size limit of the state including its history, in bytes; 0 for no limit. Writes that would exceed it are
     /// refused.
     pub quota_bytes: u64,
+    /// The memory of this member's machine. That of the smallest member lowers the size limit.
+    pub memory: Option<MemberMemory>,
     /// Keys with one of these prefixes may still be written beyond the limit while its reserve lasts.
     pub quota_exempt: Vec<Bytes>,
     /// How often the members compare their states.
@@ -58,11 +63,13 @@ impl Config {
             limits: mvcc::HistoryLimits::default(),
             checkpoint_bytes: 16 << 20,
             entries_kept: 256,
+            log_bytes_kept: 64 << 20,
             segment_bytes: LogConfig::default().segment_bytes,
             proposals_bytes_max: 64 << 20,
             proposal_timeout: Duration::from_secs(20),
             read_timeout: Duration::from_secs(5),
             quota_bytes: 0,
+            memory: None,
             quota_exempt: Vec::new(),
             compare_every: Duration::from_secs(5 * 60),
             timing: Timing::default(),
@@ -106,6 +113,8 @@ pub struct Statistics {
     pub read_rounds: u64,
     /// Size limit of the state including its history, in bytes; 0 for no limit.
     pub quota_bytes: u64,
+    /// That limit comes from the memory of the smallest member, and is below the configured one.
+    pub is_limited_by_memory: bool,
     /// Statistics of the store.
     pub store: mvcc::Statistics,
 }

@@ -24,6 +24,7 @@ use crate::identity::MemberIdentity;
 use crate::integrity_state::IntegrityState;
 use crate::log::LogStore;
 use crate::machine::StateMachine;
+use crate::memory::MemberMemory;
 use crate::packet_loss::PacketLoss;
 use crate::peer::{PeerLink, PeerLinks, Peers, forward, wire};
 use crate::quota::StoreQuota;
@@ -75,6 +76,7 @@ pub(crate) struct MemberCore {
     /// Read index requests to a quorum or to the leader.
     pub(crate) read_rounds: AtomicU64,
     pub(crate) quota: StoreQuota,
+    pub(crate) log_bytes_kept: u64,
     pub(crate) integrity_state: Arc<IntegrityState>,
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) timeline: Arc<Timeline>,
@@ -135,7 +137,9 @@ impl MemberCore {
             leads_since: Mutex::new(None),
             changing: tokio::sync::Mutex::default(),
             read_rounds: AtomicU64::new(0),
-            quota: StoreQuota::new(config.quota_bytes, config.quota_exempt.clone()),
+            quota: StoreQuota::new(config.quota_bytes, config.quota_exempt.clone())
+                .within(config.memory.map(MemberMemory::capacity)),
+            log_bytes_kept: config.log_bytes_kept,
             integrity_state,
             silence: FollowerTimer::new(timeouts.clone()),
             packet_loss: Mutex::default(),

@@ -68,6 +68,15 @@ pub enum OpenError {
         /// What is wrong.
         detail: String,
     },
+    /// The state does not fit into the memory.
+    #[error(
+        "the store in {path} needs {} MiB of memory, and this server has {} MiB for everything. Nothing was changed. Give it \
+         {} MiB, at least until you have deleted the objects that you no longer need",
+        state_bytes >> 20,
+        memory_bytes >> 20,
+        (state_bytes * 2) >> 20
+    )]
+    TooLarge { path: PathBuf, state_bytes: u64, memory_bytes: u64 },
     /// No space left.
     #[error("no space left on the disk of {path}: free some space and start again")]
     DiskFull {

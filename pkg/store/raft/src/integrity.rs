@@ -60,6 +60,8 @@ impl MemberCore {
             (member, report)
         });
         let states = futures::future::join_all(asked).await;
+        let others = states.iter().filter(|(member, _)| member.id != self.identity.id());
+        self.quota.note_others(others.map(|(member, report)| (member.id, report.as_ref().map(|it| it.quota_bytes))));
         let found = compare(self.identity.id(), &states);
         self.integrity_state.note(|known| {
             let damaged = known.damaged.take();
@@ -91,7 +93,7 @@ impl MemberCore {
             fsyncs: self.log.counters().fsyncs.load(Ordering::Relaxed),
             checkpoints,
             checkpoint_failures,
-            quota_bytes: self.quota.bytes(),
+            quota_bytes: self.quota.own_bytes(),
             quota_alarm: self.quota.alarm(&self.store),
             digest: None,
             problem: self.integrity_state.known().problem(),
@@ -153,7 +155,7 @@ async fn look(state: Snapshot) -> Option<String> {
     }
 }
 
-async fn ask(link: &Arc<PeerLink>, index: u64, revision: u64, deadline: Instant) -> Option<StateReport> {
+pub(crate) async fn ask(link: &Arc<PeerLink>, index: u64, revision: u64, deadline: Instant) -> Option<StateReport> {
     let asking = async {
         let mut client = link.client().await.ok()?;
         let reply = client.state(link.request(proto::StateRequest { index, revision })).await;

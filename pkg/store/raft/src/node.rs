@@ -25,6 +25,7 @@ use crate::identity::MemberIdentity;
 use crate::integrity::keep_watch;
 use crate::integrity_state::{IntegrityReport, StateReport};
 use crate::leadership::{self, MemberRoster};
+use crate::limits::keep_limits_known;
 use crate::members::MembershipChange;
 use crate::membership_reconciler::{self, LearnerTimeouts, take_care};
 use crate::packet_loss::PacketLoss;
@@ -380,6 +381,7 @@ impl Node {
             applied_index: core.machine.applied().map_or(0, |log_id| log_id.index()),
             read_rounds: core.read_rounds.load(Ordering::Relaxed),
             quota_bytes: core.quota.bytes(),
+            is_limited_by_memory: core.quota.is_limited_by_memory(),
             store: core.store.statistics(),
         }
     }
@@ -509,6 +511,7 @@ impl Node {
         let search = spawn(keep_searching(self.core.clone()));
         let judge = spawn(keep_judging(self.core.clone()));
         self.tasks.lock().extend([care, watch, timers, checkpoints, history, search, judge]);
+        self.tasks.lock().extend(config.memory.map(|_| spawn(keep_limits_known(self.core.clone()))));
     }
 }
 

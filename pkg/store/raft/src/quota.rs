@@ -1,14 +1,17 @@
-//! The size limit of the state.
+//! The size limit of the state: the configured one or, if that is less, what fits into the smallest member's memory.
 //!
 //! The leader enforces it before it proposes, so all members agree. Writes that help to get below the limit are still
 //! accepted: deletions and smaller versions always, and small additions until a reserve is used up, because a deletion
 //! often begins with a mark on the object. So are all writes under the exempt prefixes, which the cluster itself needs
 //! to work. Upstream's store refuses these too, and with them the way out.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use mvcc::{Operation, Record, Store, Transaction};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// The reserve above the limit, and how far below it the state must be for the alarm to end, as a fraction of the
 /// limit.
@@ -20,7 +23,14 @@ const SMALL_BYTES: usize = 4 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct StoreQuota {
     /// None if configured as 0.
-    bytes: u64,
+    configured: u64,
+    /// The configured limit, or what fits into this member's memory.
+    own: u64,
+    /// The last known limit of each other member.
+    others: Mutex<BTreeMap<u64, u64>>,
+    /// The smallest of all.
+    bytes: AtomicU64,
+    pub(crate) refusals: Notify,
     exempt: Vec<Bytes>,
     /// The alarm ends when the state is not larger than this; 0 while there is no alarm.
     ends_at: AtomicU64,
@@ -28,30 +38,62 @@ pub(crate) struct StoreQuota {
 
 impl StoreQuota {
     pub(crate) fn new(bytes: u64, exempt: Vec<Bytes>) -> Self {
-        Self { bytes, exempt, ends_at: AtomicU64::new(0) }
+        Self { configured: bytes, own: bytes, bytes: bytes.into(), exempt, ..Self::default() }
+    }
+
+    /// A configured limit of 0 turns this one off too.
+    pub(crate) fn within(self, capacity: Option<u64>) -> Self {
+        let own = capacity.map_or(self.own, |capacity| capacity.min(self.own));
+        Self { own, bytes: own.into(), ..self }
+    }
+
+    /// What this member reports to the others.
+    pub(crate) fn own_bytes(&self) -> u64 {
+        self.own
+    }
+
+    pub(crate) fn is_limited_by_memory(&self) -> bool {
+        self.bytes() < self.configured
+    }
+
+    /// Takes the limits of all other members. One that has not answered keeps its earlier limit.
+    pub(crate) fn note_others(&self, limits: impl IntoIterator<Item = (u64, Option<u64>)>) {
+        let mut others = self.others.lock();
+        let known = |(id, limit): (u64, Option<u64>)| Some((id, limit.or(others.get(&id).copied())?));
+        *others = limits.into_iter().filter_map(known).collect();
+
+        let smallest = others.values().copied().filter(|limit| *limit > 0).fold(self.own, u64::min);
+        if self.bytes.swap(smallest, Ordering::Relaxed) < smallest {
+            self.ends_at.store(0, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes.load(Ordering::Relaxed)
     }
 
     /// Checks whether an encoded transaction may be proposed; the error says why not.
     pub(crate) fn admit(&self, store: &Store, transaction: &Bytes) -> Result<(), String> {
         let used = store.used_bytes();
-        if self.bytes == 0 || (!self.is_on(used) && used + transaction.len() as u64 <= self.bytes) {
+        if self.bytes() == 0 || (!self.is_on(used) && used + transaction.len() as u64 <= self.bytes()) {
             return Ok(());
         }
         // A transaction that cannot be read changes nothing.
         let Ok(read) = Transaction::decode(transaction.clone()) else { return Ok(()) };
-        let room = (self.bytes + self.bytes / RESERVE).saturating_sub(used);
+        let room = (self.bytes() + self.bytes() / RESERVE).saturating_sub(used);
         if self.may_go_on(store, &read, room) {
             return Ok(());
         }
         self.raise(used);
+        self.refusals.notify_one();
+        let (limit, remedy) = match self.is_limited_by_memory() {
+            true => ("for the memory of the smallest server", "give the servers more memory"),
+            false => ("--store-quota", "start the servers with a larger quota"),
+        };
         Err(format!(
-            "etcdserver: mvcc: database space exceeded: the store holds {used} bytes of at most {} (--store-quota): delete \
-             what is not needed, which still works, or start the servers with a larger quota",
-            self.bytes
+            "etcdserver: mvcc: database space exceeded: the store holds {used} bytes of at most {} ({limit}): delete what is \
+             not needed, which still works, or {remedy}",
+            self.bytes()
         ))
     }
 
@@ -78,16 +120,16 @@ impl StoreQuota {
 
     /// Whether the limit was reached and the state is not yet well below it again.
     pub(crate) fn alarm(&self, store: &Store) -> bool {
-        self.bytes > 0 && self.is_on(store.used_bytes())
+        self.bytes() > 0 && self.is_on(store.used_bytes())
     }
 
     fn is_on(&self, used: u64) -> bool {
         let ends_at = self.ends_at.load(Ordering::Relaxed);
-        if used > self.bytes {
+        if used > self.bytes() {
             self.raise(used);
         } else if ends_at > 0 && used <= ends_at {
             self.ends_at.store(0, Ordering::Relaxed);
-            tracing::info!(used, quota = self.bytes, "store has space again");
+            tracing::info!(used, quota = self.bytes(), "store has space again");
         }
         self.ends_at.load(Ordering::Relaxed) > 0
     }
@@ -95,19 +137,20 @@ impl StoreQuota {
     /// Records that this member's leader refused a write.
     pub(crate) fn refused(&self, store: &Store) {
         self.raise(store.used_bytes());
+        self.refusals.notify_one();
     }
 
     /// A single write may be refused for its own size; the alarm is only for a state that is too large.
     fn raise(&self, used: u64) {
-        if self.bytes == 0 || used < self.bytes / 2 {
+        if self.bytes() == 0 || used < self.bytes() / 2 {
             return;
         }
-        let ends_at = used.min(self.bytes) - self.bytes / RESERVE;
+        let ends_at = used.min(self.bytes()) - self.bytes() / RESERVE;
         if self.ends_at.swap(ends_at.max(1), Ordering::Relaxed) == 0 {
             tracing::error!(
                 used,
-                quota = self.bytes,
-                "store is full (--store-quota); refusing writes that make it larger"
+                quota = self.bytes(),
+                "store is full (--store-quota, or the memory of a server); refusing writes that make it larger"
             );
         }
     }
@@ -207,5 +250,26 @@ mod tests {
         let quota = StoreQuota::new(0, Vec::new());
         assert_eq!(quota.admit(&store, &one(put("/k/new", 1_000_000)).encode()), Ok(()));
         assert!(!quota.alarm(&store));
+    }
+
+    #[test]
+    fn the_smallest_member_decides_until_it_has_grown_or_left() {
+        let store = full();
+        let (used, creation) = (store.used_bytes(), one(put("/k/new", 1000)).encode());
+        let quota = StoreQuota::new(used * 4, Vec::new()).within(Some(used * 2));
+        assert_eq!((quota.admit(&store, &creation), quota.own_bytes()), (Ok(()), used * 2));
+
+        for (others, is_admitted) in [
+            (&[(2, Some(used)), (3, Some(0))][..], false),
+            (&[(2, None), (3, Some(0))], false),
+            (&[(2, Some(used * 3))], true),
+            (&[(2, Some(used))], false),
+            (&[], true),
+        ] {
+            quota.note_others(others.iter().copied());
+            let admitted = quota.admit(&store, &creation);
+            assert_eq!(admitted.is_ok(), is_admitted, "{others:?}");
+            assert!(admitted.err().is_none_or(|why| why.contains("memory of the smallest server")));
+        }
     }
 }

@@ -36,6 +36,12 @@ pub(crate) fn load(
         CheckpointError::Io(error) => OpenError::io(path, error),
         CheckpointError::Damaged(detail) => OpenError::Corrupt { path: path.join("state.redb"), detail },
     };
+    // After a kill, a start writes the whole checkpoint again. It must not do so before each further kill.
+    if let Some(memory) = config.memory
+        && let Some(state_bytes) = memory.find_excess(path)
+    {
+        return Err(OpenError::TooLarge { path: path.clone(), state_bytes, memory_bytes: memory.bytes });
+    }
     // If the previous process died before it synced the directory, a power loss could still undo its renames.
     disk.sync().map_err(|error| OpenError::io(path, error))?;
     let had_checkpoint = LoadedCheckpoint::exists(&**disk).map_err(|error| OpenError::io(path, error))?;

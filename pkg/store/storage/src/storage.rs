@@ -12,7 +12,7 @@ use crate::{
     StoredPage, Watch, list,
 };
 
-pub use raft::Statistics;
+pub use raft::{MemberMemory, Statistics};
 
 /// A server that lags behind by up to this many log entries can catch up from the log. Beyond that it needs the whole
 /// state, which ends its watches.
@@ -42,6 +42,8 @@ pub struct Config {
     pub non_voting: bool,
     /// Memory limit for the objects and their history, in bytes; 0 for no limit.
     pub quota_bytes: u64,
+    /// The memory of this server. That of the smallest one lowers the limit.
+    pub memory: Option<MemberMemory>,
     /// Keys with one of these prefixes may still be written beyond the limit, within a reserve.
     pub quota_exempt: Vec<String>,
     /// Heartbeats and election timeouts.
@@ -67,6 +69,7 @@ impl Config {
             join: false,
             non_voting: false,
             quota_bytes: 0,
+            memory: None,
             quota_exempt: Vec::new(),
             timing: Timing::default(),
             version: String::new(),
@@ -78,7 +81,7 @@ impl Config {
 /// Memory for the history. It counts against the quota, and must not use it up.
 fn history_bytes(config: &Config) -> usize {
     const SHARE: u64 = 8;
-    match config.quota_bytes / SHARE {
+    match config.quota_bytes.min(config.memory.map_or(u64::MAX, MemberMemory::capacity)) / SHARE {
         0 => config.history_bytes_max,
         share => config.history_bytes_max.min(usize::try_from(share).unwrap_or(usize::MAX)),
     }
@@ -141,6 +144,7 @@ impl Storage {
         node.timing = config.timing;
         node.version = config.version;
         node.quota_bytes = config.quota_bytes;
+        node.memory = config.memory;
         node.quota_exempt = config.quota_exempt.into_iter().map(Bytes::from).collect();
         let node = Node::open(node).await?;
         Ok(Self {

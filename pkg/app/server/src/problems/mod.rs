@@ -185,6 +185,7 @@ impl ServerProblems {
         }
 
         let mut problems = findings::judge(&servers, &self.context.node_name);
+        problems.extend(crate::store_report::almost_full(&self.storage));
         if let Some(address) = self.context.current_options().virtual_addresses.vip {
             let api_port = self.context.options.api.https_listen_port;
             problems.extend(virtual_address::judge(address, api_port, &servers, &problems));

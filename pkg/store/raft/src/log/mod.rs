@@ -218,6 +218,12 @@ impl LogStore {
         self.shared.state.lock().segments.iter().map(|segment| segment.file.len().unwrap_or(0)).sum()
     }
 
+    /// The last entry before the newest segments that have `bytes` together.
+    pub(crate) fn end_of_excess(&self, bytes: u64) -> Option<u64> {
+        let kept = usize::try_from(bytes.div_ceil(self.shared.config.segment_bytes)).ok()?;
+        self.shared.state.lock().segments.iter().rev().skip(kept.max(1)).find_map(LogSegment::last_index)
+    }
+
     /// Writes what is queued, and then begins a segment in a new file. The earlier ones are not recycled. Returns its
     /// number.
     pub(crate) async fn begin_clean_segment(&self) -> io::Result<u64> {

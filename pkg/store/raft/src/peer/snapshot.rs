@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, BufMut, Bytes};
 use component_base::backoff::Backoff;
 use futures::{Stream, stream};
-use mvcc::{Record, SnapshotBuilder};
+use mvcc::{Record, SnapshotBuilder, Store};
 use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -190,6 +190,8 @@ pub(crate) struct IncomingSnapshot(Arc<Mutex<SnapshotSlot>>);
 
 #[derive(Default)]
 struct SnapshotSlot {
+    /// The state that this one is to replace. Their common records are in memory only once.
+    own: Option<Arc<Store>>,
     state: Option<PartialSnapshot>,
     /// Incremented with each attempt, so that late messages of earlier ones are rejected.
     attempt: u64,
@@ -225,6 +227,10 @@ pub(crate) enum RefusedChunk {
 }
 
 impl IncomingSnapshot {
+    pub(crate) fn beside(own: Arc<Store>) -> Self {
+        Self(Arc::new(Mutex::new(SnapshotSlot { own: Some(own), ..SnapshotSlot::default() })))
+    }
+
     /// How many chunks of a state have arrived.
     pub(crate) fn progress(&self, from: u64, id: u64) -> u64 {
         let mut slot = self.0.lock();
@@ -267,9 +273,10 @@ impl ChunkReceiver {
         if slot.attempt != self.attempt {
             return Err(RefusedChunk::Superseded);
         }
+        let own = slot.own.clone();
         let state = slot.state.as_mut().ok_or(RefusedChunk::Superseded)?;
         if !message.records.is_empty() {
-            state.add(message)?;
+            state.add(message, own.as_deref())?;
         }
         let Some(end) = &message.end else { return Ok(None) };
         let whole = end.chunks == state.chunks
@@ -291,7 +298,7 @@ impl PartialSnapshot {
         self.from == from && self.header.id == id
     }
 
-    fn add(&mut self, message: &proto::SnapshotChunk) -> Result<(), RefusedChunk> {
+    fn add(&mut self, message: &proto::SnapshotChunk, own: Option<&Store>) -> Result<(), RefusedChunk> {
         if message.number != self.chunks {
             return Err(RefusedChunk::OutOfOrder(message.number, self.chunks));
         }
@@ -310,7 +317,14 @@ impl PartialSnapshot {
         self.records += records.len() as u64;
         self.checksums.update(&message.checksum.to_le_bytes());
         self.touched = Instant::now();
-        records.into_iter().for_each(|record| self.builder.push(record));
+        for record in records {
+            // Damaged memory may be the reason for this transfer.
+            let is_equal = |known: &Arc<Record>| known.digest() == record.digest() && known.is_intact();
+            match own.and_then(|own| own.get(record.key())).filter(is_equal) {
+                Some(known) => self.builder.share(known),
+                None => self.builder.push(record),
+            }
+        }
         Ok(())
     }
 
@@ -421,5 +435,18 @@ mod tests {
         // An end with something missing.
         let receiving = incoming.begin(1, header(&all[0]));
         assert!(matches!(receiving.take(all.last().unwrap()), Err(RefusedChunk::Incomplete)));
+    }
+
+    #[test]
+    fn a_record_that_the_member_has_is_in_memory_once() {
+        let own = mvcc::Store::new(mvcc::HistoryLimits::default());
+        own.apply(&create("/k/000", 10_000), Instant::now());
+        own.apply(&create("/k/001", 9), Instant::now());
+
+        let all = messages(&outgoing(2), 0);
+        let receiving = IncomingSnapshot::beside(own.clone()).begin(1, header(&all[0]));
+        let (_, arrived) = all.iter().find_map(|message| receiving.take(message).unwrap()).unwrap();
+        let is_shared = |key: &[u8]| Arc::ptr_eq(&own.get(key).unwrap(), &arrived.snapshot.get(key).unwrap());
+        assert!(is_shared(b"/k/000") && !is_shared(b"/k/001"));
     }
 }

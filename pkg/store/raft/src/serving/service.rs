@@ -46,7 +46,7 @@ enum PeerRequestKind {
 
 impl PeerService {
     pub(crate) fn new(core: Arc<MemberCore>) -> Self {
-        Self { core, incoming: IncomingSnapshot::default() }
+        Self { incoming: IncomingSnapshot::beside(core.store.clone()), core }
     }
 
     /// Checks that a request is meant for this member, comes from its cluster, and that the sender still belongs to it.
