@@ -27,6 +27,7 @@ mod names;
 mod namespaces;
 mod pods;
 mod reach;
+mod renewals;
 mod scale;
 mod services;
 mod update;

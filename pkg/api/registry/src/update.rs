@@ -14,7 +14,7 @@ use crate::create::{FieldOwnership, PreparedObject};
 use crate::errors::{check_uid, flatten};
 use crate::managed::{self, ApplyRequest, Check};
 use crate::metadata::DuplicateOwnerStage;
-use crate::{Registry, forms, keys, metadata};
+use crate::{Registry, forms, keys, metadata, renewals};
 
 /// The change of an object.
 #[derive(Clone, Copy)]
@@ -58,6 +58,8 @@ struct UpdateAttempt {
     /// The result of a dry run.
     dry: Option<Bytes>,
     created: bool,
+    /// It only renews a Lease.
+    may_wait: bool,
 }
 
 impl Registry {
@@ -113,12 +115,15 @@ impl Registry {
         slot: &Mutex<UpdateAttempt>,
     ) -> Result<storage::UpdateChange, ApiError> {
         // An earlier attempt may hold the turn at the quotas, and this one would wait for it.
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = UpdateAttempt::default();
+        let has_waited = std::mem::take(&mut *slot.lock().unwrap_or_else(PoisonError::into_inner)).may_wait;
         let mut attempt = UpdateAttempt::default();
         let next = match current {
             Some(stored) => self.update_existing(call, change, owners, &stored, &mut attempt).await?,
             None => self.update_absent(call, change, &mut attempt).await?,
         };
+        if attempt.may_wait && !has_waited {
+            renewals::wait_for_others().await;
+        }
         *slot.lock().unwrap_or_else(PoisonError::into_inner) = attempt;
         Ok(next)
     }
@@ -231,6 +236,7 @@ impl Registry {
             return Ok(self.services.removal(call.resource, &old));
         }
 
+        attempt.may_wait = renewals::may_wait(call, &old, new);
         attempt.charged = self.charge(&review, new, Some(&old)).await?;
         attempt.charged.companions.extend(self.services.allocate(call, new, Some(&old)).await?);
         if built.is_unchanged(&old) && !forms::needs_migration(call.resource, stored) {
