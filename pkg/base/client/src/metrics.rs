@@ -1,11 +1,13 @@
 //! Metrics of clients, reflectors and work queues, with upstream's names where it has the same ones.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use component_base::metrics::{Durations, Labels, durations, register};
 use http::{Method, StatusCode};
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -30,6 +32,34 @@ static RELIST_CHANGES: LazyLock<Family<ResourceLabel, Counter>> = LazyLock::new(
     let help = "Objects whose change was missed by a watch and found by a relist";
     register("reflector_relist_changes", help, Family::default())
 });
+
+/// The number of running reflectors of each path.
+static REFLECTORS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
+
+/// Ends the series of a path with its last reflector, because the path may name a deleted namespace or kind.
+pub(crate) struct ReflectorSeries(String);
+
+impl ReflectorSeries {
+    pub fn new(path: &str) -> Self {
+        *REFLECTORS.lock().entry(path.to_owned()).or_default() += 1;
+        Self(path.to_owned())
+    }
+}
+
+impl Drop for ReflectorSeries {
+    fn drop(&mut self) {
+        let mut reflectors = REFLECTORS.lock();
+        let Some(count) = reflectors.get_mut(&self.0) else { return };
+        *count -= 1;
+        if *count == 0 {
+            reflectors.remove(&self.0);
+            let label = ResourceLabel { resource: std::mem::take(&mut self.0) };
+            for family in [&LISTS, &WATCHES, &RELIST_CHANGES] {
+                family.remove(&label);
+            }
+        }
+    }
+}
 
 pub(crate) fn list(path: &str) {
     LISTS.get_or_create(&ResourceLabel { resource: path.to_owned() }).inc();
@@ -126,4 +156,22 @@ pub(crate) fn request(method: &Method, code: Option<StatusCode>, took: Duration)
     let method = known.unwrap_or("other");
     REQUESTS.get_or_create(&ResponseLabels { method, code: StatusCodeLabel(code) }).inc();
     DURATIONS.get_or_create(&[("verb", method)]).observe(took.as_secs_f64());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_series_of_a_path_end_with_its_last_reflector() {
+        const PATH: &str = "/api/v1/namespaces/deleted-soon/secrets";
+        let is_shown = || component_base::metrics::render().contains(PATH);
+        let [first, second] = [(); 2].map(|()| ReflectorSeries::new(PATH));
+        list(PATH);
+
+        drop(first);
+        assert!(is_shown());
+        drop(second);
+        assert!(!is_shown());
+    }
 }

@@ -123,6 +123,7 @@ pub(crate) fn follow(
     shutdown: Shutdown,
 ) -> BoxFuture<'static, ()> {
     let reflect = async move {
+        let _series = metrics::ReflectorSeries::new(&source.path);
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             let failure = reflect(&client, &source, &mut *sink, &mut backoff).await;

@@ -9,15 +9,17 @@ use std::hash::Hash;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
-static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(|| {
+/// Each metric with its name, in a registry of its own, so that a target renders only those that it shows.
+static METRICS: Mutex<Vec<(String, Registry)>> = Mutex::new(Vec::new());
+static OF_PROCESS: LazyLock<Registry> = LazyLock::new(|| {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(process::ProcessCollector));
-    Mutex::new(registry)
+    registry
 });
 
 /// Histograms of seconds, by labels.
@@ -36,17 +38,26 @@ where
 
 /// Registers `metric` under `name` and returns it. Metrics are cheap handles, so keep a clone.
 pub fn register<M: Metric + Clone>(name: &str, help: &str, metric: M) -> M {
-    let mut registry = REGISTRY.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut registry = Registry::default();
     registry.register(name, help, metric.clone());
+    METRICS.lock().unwrap_or_else(PoisonError::into_inner).push((name.to_owned(), registry));
     metric
 }
 
 /// All metrics in OpenMetrics text format, as served on `/metrics`.
 pub fn render() -> String {
-    let registry = REGISTRY.lock().unwrap_or_else(PoisonError::into_inner);
+    render_of(|_| true)
+}
+
+fn render_of(wanted: impl Fn(&str) -> bool) -> String {
+    let metrics = METRICS.lock().unwrap_or_else(PoisonError::into_inner);
+    let chosen = metrics.iter().filter(|(name, _)| wanted(name)).map(|(_, registry)| registry);
     let mut text = String::new();
     // Writing to a String cannot fail.
-    let _ = encode(&mut text, &registry);
+    for registry in chosen.chain([&*OF_PROCESS]) {
+        let _ = encode_registry(&mut text, registry);
+    }
+    let _ = encode_eof(&mut text);
     text
 }
 
@@ -56,12 +67,10 @@ pub fn render_plain() -> String {
     plain(&render())
 }
 
-/// Like [`render_plain`], with only the metrics whose names are `wanted`. Components of one process are separate targets
+/// Like [`render_plain`], with only those of the process, and those whose names are `wanted`. Components of one process are separate targets
 /// for Prometheus, and its rules would count a metric once for each target that has it.
 pub fn render_plain_of(wanted: impl Fn(&str) -> bool) -> String {
-    let all = render_plain();
-    let name_of = |line: &'_ str| line.strip_prefix("# ").map_or(0, |_| "# HELP ".len());
-    all.split_inclusive('\n').filter(|line| wanted(&line[name_of(line)..])).collect()
+    plain(&render_of(wanted))
 }
 
 /// `/metrics/slis` of a component without checks of its own.
@@ -109,11 +118,14 @@ mod tests {
 
     #[test]
     fn a_part_of_the_metrics_describes_the_process() {
-        let text = render_plain_of(|name| name.starts_with("process_"));
+        let _ =
+            ["shown", "hidden"].map(|name| durations::<Labels<1>>(name, "").get_or_create(&[("a", "b")]).observe(1.0));
+        let text = render_plain_of(|name| name == "shown");
+        assert!(text.contains("shown_count") && !text.contains("hidden"), "{text}");
         let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
         assert!(value("process_resident_memory_bytes") > Some(1e5), "{text}");
         assert!(value("process_start_time_seconds") > Some(1.7e9) && value("process_open_fds") >= Some(3.0), "{text}");
-        assert!(text.contains("# TYPE process_cpu_seconds_total counter\n") && !text.contains("build_info"), "{text}");
+        assert!(text.contains("# TYPE process_cpu_seconds_total counter\n"), "{text}");
         assert!(render_plain().contains("kubernetes_build_info{git_version=\"v1.37.0+coracle"));
     }
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use apimachinery::ApiResult;
 use component_base::task::supervise;
 
-use crate::state::ServerState;
+use crate::state::{ServerState, metrics};
 
 pub use endpoints::SELECTOR;
 pub use writer::LoopbackWriter;
@@ -42,10 +42,19 @@ pub async fn start(server: &Arc<ServerState>) -> ApiResult<()> {
     run("endpoints", |server| Box::pin(endpoints::run(server)));
     run("event-expiry", |server| Box::pin(async move { server.config.registry.expire_events().await }));
     run("node-ports", |server| Box::pin(async move { server.config.registry.keep_node_ports().await }));
+    run("request-metrics", |server| Box::pin(forget_metrics_of_deleted_kinds(server)));
     leave_endpoints_at_shutdown(server.clone());
     let registry = server.config.registry.clone();
     let shutdown = server.shutdown.clone();
     server.shutdown.spawn(async move { registry.keep_service_addresses(shutdown).await });
+    Ok(())
+}
+
+async fn forget_metrics_of_deleted_kinds(server: Arc<ServerState>) -> ApiResult<()> {
+    let mut kinds = server.config.registry.kinds();
+    while kinds.changed().await.is_ok() {
+        metrics::forget_unserved(&server.catalogue());
+    }
     Ok(())
 }
 

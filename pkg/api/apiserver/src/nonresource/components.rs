@@ -14,15 +14,15 @@ use super::routes;
 use crate::http::respond::{self, Response};
 use crate::state::{MetricsComponent, RequestContext, method_not_allowed};
 
-/// The beginnings of the names that both have.
-const COMMON: [&str; 3] = ["process_", "kubernetes_build_info", "rest_client_"];
+/// The beginning of the names that both have.
+const COMMON: &str = "rest_client_";
 
 static SCHEDULER: LazyLock<Router> = LazyLock::new(|| router("scheduler_"));
 static CONTROLLER_MANAGER: LazyLock<Router> = LazyLock::new(|| router("workqueue_"));
 
 /// `own` begins the names of the component's metrics.
 fn router(own: &'static str) -> Router {
-    let is_shown = move |name: &str| COMMON.iter().chain([&own]).any(|prefix| name.starts_with(prefix));
+    let is_shown = move |name: &str| name.starts_with(COMMON) || name.starts_with(own);
     Router::new()
         .route("/healthz", get(async || respond::text(StatusCode::OK, "ok")))
         .route("/metrics", get(move || async move { respond::typed(PLAIN_METRICS, render_plain_of(is_shown)) }))

@@ -174,6 +174,8 @@ fn report(endpoint: &str, checks: &[(&str, Result<(), HealthError>)], verbose: b
 pub async fn metrics(Extension(server): Extension<Arc<ServerState>>, headers: HeaderMap) -> Response {
     server.fairness.observe();
     object_counts::observe(&server);
+    // Watches end after their resource.
+    crate::state::metrics::forget_unserved(&server.catalogue());
     let accept = accept::entries(negotiate::accept(&headers));
     let is_open = accept.iter().find_map(|entry| {
         let open = || entry.matches("application", "openmetrics-text").then_some(true);

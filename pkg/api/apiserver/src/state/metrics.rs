@@ -1,11 +1,14 @@
 //! Request metrics, under upstream's names.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use component_base::metrics::{Labels, register};
+use model::ResourceCatalogue;
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -133,6 +136,28 @@ static METRICS: LazyLock<RequestMetrics> = LazyLock::new(|| {
     }
 });
 
+/// The series of requests. A family cannot list its own.
+static SERIES: LazyLock<Mutex<HashSet<ResponseKey>>> = LazyLock::new(Mutex::default);
+
+fn count(family: &Family<ResponseKey, Counter>, key: ResponseKey) {
+    if family.get_or_create(&key).inc() == 0 {
+        SERIES.lock().insert(key);
+    }
+}
+
+/// Ends the series of the resources that are no longer served.
+pub fn forget_unserved(served: &ResourceCatalogue) {
+    let is_gone = |EndpointKey { group, version, resource, .. }: EndpointKey| {
+        !resource.is_empty() && served.find(group, version, resource).is_none()
+    };
+    let gone = Vec::from_iter(SERIES.lock().extract_if(|key| is_gone(key.endpoint)));
+    for key in gone {
+        METRICS.requests.remove(&key);
+        METRICS.terminations.remove(&key);
+        METRICS.durations.remove(&key.endpoint);
+    }
+}
+
 static CERTIFICATES: LazyLock<Histogram> = LazyLock::new(|| {
     let hours = [0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 4320.0, 8640.0];
     let histogram = Histogram::new(hours.map(|hours| hours * 3600.0));
@@ -207,7 +232,7 @@ impl RequestMetrics {
     /// Counts the end of a request.
     pub fn done(&self, served: &InFlightRequest, code: u16, took: Duration) {
         let InFlightRequest { endpoint, long_running, .. } = *served;
-        self.requests.get_or_create(&ResponseKey { endpoint, code }).inc();
+        count(&self.requests, ResponseKey { endpoint, code });
         if !long_running {
             self.durations.get_or_create(&endpoint).observe(took.as_secs_f64());
         }
@@ -215,7 +240,7 @@ impl RequestMetrics {
 
     /// Counts a request that the server ended because it had no time or no seat.
     pub fn terminated(&self, served: &InFlightRequest, code: u16) {
-        self.terminations.get_or_create(&ResponseKey { endpoint: served.endpoint, code }).inc();
+        count(&self.terminations, ResponseKey { endpoint: served.endpoint, code });
     }
 
     fn running(&self, verb: &str) -> Gauge {
