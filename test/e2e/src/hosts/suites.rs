@@ -74,6 +74,8 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("remedies_mend_clocks_and_certificates", super::remedies::time::is_mended),
     ("a_power_cut_is_predicted", super::availability::predicted),
     ("machines_meet_behind_a_new_router", super::renumbering::behind_a_new_router),
+    ("small_servers_refuse_before_their_memory_is_full", super::growth::small_servers::refuse_in_time),
+    ("small_servers_limit_the_store_of_the_others", super::growth::small_servers::limit_the_others),
     ("no_request_stops_a_server", super::growth::is_contained),
     ("the_backend_changes_under_traffic", super::wireguard::change::under_traffic),
     ("the_backend_changes_without_a_node", super::wireguard::change::without_a_node),

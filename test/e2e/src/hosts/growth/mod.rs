@@ -2,6 +2,7 @@
 //! sample for answers and a restart; `hack/bench growth` sends all, and measures too. `SEED` selects other objects.
 
 mod cases;
+pub mod small_servers;
 pub mod teams;
 
 use anyhow::{Context as _, ensure};
