@@ -21,7 +21,7 @@ use crate::managers::OperatingSystems;
 use crate::{CheckDepth, clocks, next_pods, shared_faults};
 
 const READ_LOG: &str = "Read the log on NAME: `journalctl --unit=UNIT --lines=50`.";
-const START: &str = "Start that machine, or run `systemctl restart UNIT` on it. It must reach a server's API port, TCP 6443 by default.";
+const START: &str = "Start that machine, or run `systemctl restart UNIT` on it. It must reach a server's API port, TCP 6443 by default, so check its address and its routes too.";
 const NAMED_MAX: usize = 5;
 
 /// Kubernetes' conditions that are true for a fault, with their areas and remedies.
@@ -30,7 +30,8 @@ const PRESSURES: [(&str, &str, &str); 4] = [
     (
         "DiskPressure",
         area::NODES,
-        "Free disk space on NAME, for example with `coracle image prune`, which removes only images that it can pull again.",
+        "Free disk space on NAME, for example with `coracle image prune`, which removes only images that it can pull again. \
+         If `df -h` shows room, `df -i` shows a disk without free inodes; then delete many small files.",
     ),
     (
         "PIDPressure",
@@ -115,7 +116,7 @@ pub fn open_port_remedy(port: &str, machine: &str) -> String {
          With ufw: `ufw allow proto {protocol} from NETWORK to any port {number}`. With firewalld: `firewall-cmd --permanent \
          --add-rich-rule='rule family=ipv4 source address=NETWORK port port={number} protocol={protocol} accept' && firewall-cmd --reload`. \
          If it is open, look for a wrong route or ARP entry at either end. \
-         `nft list ruleset && ip route && ip neigh` on {machine} shows all three."
+         `nft list ruleset && ip rule && ip route show table all && ip neigh` on {machine} shows all three."
     )
 }
 

@@ -10,9 +10,16 @@ use tokio::process::Command;
 /// The timeout of a transaction.
 const LIMIT: Duration = Duration::from_secs(60);
 
+fn why_not_started(error: &std::io::Error) -> String {
+    match error.kind() {
+        std::io::ErrorKind::NotFound => "; install the nftables package".to_owned(),
+        _ => format!(": {error}"),
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("starting nft failed; install the nftables package")]
+    #[error("starting nft failed{}", why_not_started(.0))]
     Start(#[source] std::io::Error),
     #[error("talking to nft failed")]
     Talk(#[source] std::io::Error),

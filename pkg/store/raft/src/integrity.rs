@@ -25,6 +25,8 @@ use crate::peer::{Member, PeerLink, proto};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a member waits for an entry that the asker has already applied.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// A busy disk needs less for a sync. One that needs more hangs.
+const SYNC_LIMIT: Duration = Duration::from_secs(20);
 /// Records checked between two yields.
 const RECORDS_A_STEP: usize = 512;
 /// The records are checked after this many comparisons.
@@ -97,12 +99,16 @@ impl MemberCore {
             quota_alarm: self.quota.alarm(&self.store),
             digest: None,
             problem: self.integrity_state.known().problem(),
-            disk_problem: self.log.problem().or_else(|| self.machine.problem()),
+            disk_problem: self.log.problem().or_else(|| self.machine.problem()).or_else(|| self.hanging_sync()),
             unready: self.unready.lock().clone(),
             version: Some(self.version.clone()),
             warnings: self.unannounced_move().into_iter().chain(self.warnings.lock().clone()).collect(),
             behind: false,
         }
+    }
+
+    fn hanging_sync(&self) -> Option<String> {
+        (self.log.stuck() >= Some(SYNC_LIMIT)).then(|| "a sync does not finish".to_owned())
     }
 
     /// Whether another member answers and reports no problem with its disk.

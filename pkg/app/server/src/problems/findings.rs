@@ -123,7 +123,10 @@ fn closed_ports(target: &AskedServer, servers: &[AskedServer]) -> Vec<Problem> {
         };
 
         let callers = Vec::from_iter(callers.iter().map(|it| &*it.name)).join(" and ");
-        let message = format!("server {name}: {callers} cannot connect to its {purpose} at {address}");
+        let message = match subject == name {
+            true => format!("server {name}: {callers} cannot connect to its {purpose} at {address}"),
+            false => format!("server {subject}: it cannot connect to the {purpose} of {name} at {address}"),
+        };
         let remedy = health::open_port_remedy(&format!("TCP {port}"), subject);
         problems.push(Problem::new(area::NETWORK, reason, subject, message, &remedy));
     }
