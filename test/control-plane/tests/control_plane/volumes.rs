@@ -180,9 +180,11 @@ async fn local_directories_serve_as_volumes() {
     let (api, shutdown) = start_with(Options { local_storage, nodes: nodes.clone(), ..Options::default() }).await;
     let class = until(&api, &format!("{CLASSES}/local-path"), |code, class| (code == 200).then(|| class.clone())).await;
     assert_eq!(class["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"], "true");
-    add(&api, "/api/v1/nodes", "n", json!({ "metadata": { "labels": { "kubernetes.io/hostname": "host" } } })).await;
-    let ready = json!({ "status": { "conditions": [{ "type": "Ready", "status": "True" }] } });
-    api.merge("/api/v1/nodes/n/status", &ready).await.expect(200);
+    // It is ready from the start, so that no cache can have it in another state.
+    let ready = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+    let node = json!({ "metadata": { "labels": { "kubernetes.io/hostname": "host" } }, "status": ready });
+    add(&api, "/api/v1/nodes", "n", node).await;
+    until_told(&api, "n", "RegisteredNode", "Node n event: Registered Node n in Controller").await;
     let data = claim(&api, "data", None, "").await;
     assert_eq!(data["spec"]["storageClassName"], "local-path", "it is the default class");
     let path = format!("{CLAIMS}/data");
