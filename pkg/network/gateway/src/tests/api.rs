@@ -51,7 +51,8 @@ impl Api {
         self.change(collection, &key(&object["metadata"]), |old| {
             let generation = old.map_or(0, |old| old["metadata"]["generation"].as_i64().unwrap());
             object["metadata"]["generation"] = (generation + 1).into();
-            if let (None, Some(old)) = (object.get("status"), old) {
+            // A real server never sends `status: null`, which the gateway cannot read.
+            if let (None, Some(old)) = (object.get("status"), old.filter(|old| old.get("status").is_some())) {
                 object["status"] = old["status"].clone();
                 if let Some(managers) = old["metadata"].get("managedFields") {
                     object["metadata"]["managedFields"] = managers.clone();
