@@ -19,8 +19,6 @@ pub async fn all_members(storage: &Storage) -> StoreReport {
     let mut states = storage.states().await;
     states.sort_by(|a, b| a.0.name.cmp(&b.0.name));
     let known = storage.integrity();
-    let statistics =
-        |report| StoreStatistics { limited_by_memory: storage.statistics().is_limited_by_memory, ..statistics(report) };
     let members = states
         .into_iter()
         .map(|(member, report)| StoreMember::new(member.name, member.leader, report.map(statistics)))
@@ -42,7 +40,7 @@ fn statistics(report: StateReport) -> StoreStatistics {
         checkpoint_failures: report.checkpoint_failures,
         quota_bytes: report.quota_bytes,
         full: report.quota_alarm,
-        limited_by_memory: false,
+        limited_by_memory: report.is_limited_by_memory,
         digest: report.digest.map(|digest| digest.to_string()),
         problem: report.problem,
         disk_problem: report.disk_problem,
@@ -83,13 +81,11 @@ pub fn warnings(storage: &Storage) -> Vec<String> {
 
 /// The warning before the store is full.
 pub fn almost_full(storage: &Storage) -> Option<Problem> {
-    const PERCENT: u64 = 80;
     let own = storage.statistics();
     let used = own.store.bytes + own.store.ring_bytes as u64;
     let message = format!("the store has {} of at most {}", format_size(used), format_size(own.quota_bytes));
     let remedy = remedies::of_full_store(own.quota_bytes, own.is_limited_by_memory);
-    let is_close = own.quota_bytes > 0 && used > own.quota_bytes / 100 * PERCENT && !storage.is_full();
-    is_close.then(|| Problem::new(area::SERVERS, "StoreAlmostFull", "", message, &remedy))
+    own.is_almost_full.then(|| Problem::new(area::SERVERS, "StoreAlmostFull", "", message, &remedy))
 }
 
 /// All problems, including those of this server's own store.

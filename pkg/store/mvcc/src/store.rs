@@ -87,6 +87,8 @@ pub struct Store {
     published: AtomicU64,
     /// Memory use of the newest versions and the ring, readable without the lock.
     used: AtomicU64,
+    /// The number of live keys, likewise.
+    keys: AtomicU64,
     feed: WatchFeed,
     limits: HistoryLimits,
 }
@@ -124,6 +126,7 @@ impl Store {
             state: RwLock::new(state),
             published: AtomicU64::new(revision.get()),
             used: AtomicU64::new(0),
+            keys: AtomicU64::new(0),
             feed: WatchFeed::default(),
             limits,
         })
@@ -151,7 +154,7 @@ impl Store {
             std::mem::take(&mut state.pins),
         );
         state.revision = revision;
-        self.used.store(state.used(), Ordering::Relaxed);
+        self.note_size(&state);
         self.published.store(revision.get(), Ordering::Release);
         self.feed.end_all(WatchEnd::Lagged);
         drop(state);
@@ -190,11 +193,16 @@ impl Store {
         let nodes = state.garbage.free(NODES_A_STEP);
         let events =
             (0..EVENTS_A_STEP).take_while(|_| state.ring.pop_excess(ring_bytes_max, ring_age_max, now)).count();
-        self.used.store(state.used(), Ordering::Relaxed);
+        self.note_size(state);
         while let Some(pin) = self.excess_pin(state, now).and_then(|index| state.pins.remove(index)) {
             state.garbage.add(pin.snapshot.map);
         }
         nodes + events > 0
+    }
+
+    fn note_size(&self, state: &StoreState) {
+        self.used.store(state.used(), Ordering::Relaxed);
+        self.keys.store(state.map.len() as u64, Ordering::Relaxed);
     }
 
     /// The position of the first pin that exceeds a limit.
@@ -219,6 +227,11 @@ impl Store {
     /// Approximate memory use of the newest versions of all keys and of the history.
     pub fn used_bytes(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
+    }
+
+    /// The number of live keys.
+    pub fn key_count(&self) -> u64 {
+        self.keys.load(Ordering::Relaxed)
     }
 
     /// The oldest revision that watches and exact reads can start from, apart from pinned snapshots.

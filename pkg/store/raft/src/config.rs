@@ -115,6 +115,8 @@ pub struct Statistics {
     pub quota_bytes: u64,
     /// That limit comes from the memory of the smallest member, and is below the configured one.
     pub is_limited_by_memory: bool,
+    /// The state is close to that limit.
+    pub is_almost_full: bool,
     /// Statistics of the store.
     pub store: mvcc::Statistics,
 }

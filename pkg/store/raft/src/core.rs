@@ -137,8 +137,11 @@ impl MemberCore {
             leads_since: Mutex::new(None),
             changing: tokio::sync::Mutex::default(),
             read_rounds: AtomicU64::new(0),
-            quota: StoreQuota::new(config.quota_bytes, config.quota_exempt.clone())
-                .within(config.memory.map(MemberMemory::capacity)),
+            quota: StoreQuota::new(
+                config.quota_bytes,
+                config.memory.map(MemberMemory::capacity),
+                config.quota_exempt.clone(),
+            ),
             log_bytes_kept: config.log_bytes_kept,
             integrity_state,
             silence: FollowerTimer::new(timeouts.clone()),

@@ -63,7 +63,7 @@ impl MemberCore {
         });
         let states = futures::future::join_all(asked).await;
         let others = states.iter().filter(|(member, _)| member.id != self.identity.id());
-        self.quota.note_others(others.map(|(member, report)| (member.id, report.as_ref().map(|it| it.quota_bytes))));
+        self.quota.note_others(others.map(|(member, report)| (member.id, report.as_ref().map(|it| it.capacity_bytes))));
         let found = compare(self.identity.id(), &states);
         self.integrity_state.note(|known| {
             let damaged = known.damaged.take();
@@ -95,7 +95,9 @@ impl MemberCore {
             fsyncs: self.log.counters().fsyncs.load(Ordering::Relaxed),
             checkpoints,
             checkpoint_failures,
-            quota_bytes: self.quota.own_bytes(),
+            quota_bytes: self.quota.limit(&self.store),
+            capacity_bytes: self.quota.own_capacity(),
+            is_limited_by_memory: self.quota.is_limited_by_memory(&self.store),
             quota_alarm: self.quota.alarm(&self.store),
             digest: None,
             problem: self.integrity_state.known().problem(),

@@ -71,6 +71,10 @@ pub struct StateReport {
     pub checkpoint_failures: u64,
     /// Size limit of the state in bytes; 0 for no limit.
     pub quota_bytes: u64,
+    /// The memory of some member sets that limit.
+    pub is_limited_by_memory: bool,
+    /// How large a state fits into this member's memory; 0 if it does not say.
+    pub capacity_bytes: u64,
     /// The limit was reached.
     pub quota_alarm: bool,
     /// The digest of the state at the requested revision; none if the member does not know it.

@@ -1,4 +1,4 @@
-//! Learns the other members' size limits, so that whichever member leads keeps to the smallest one.
+//! Learns the other members' capacities, so that whichever member leads keeps to the smallest one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,5 +33,5 @@ pub(crate) async fn keep_limits_known(core: Arc<MemberCore>) {
 
 async fn limit_of(core: &MemberCore, id: u64) -> Option<u64> {
     let link = core.links.as_ref()?.find(id)?;
-    Some(ask(&link, 0, 0, Instant::now() + ANSWER_TIMEOUT).await?.quota_bytes)
+    Some(ask(&link, 0, 0, Instant::now() + ANSWER_TIMEOUT).await?.capacity_bytes)
 }

@@ -380,8 +380,9 @@ impl Node {
             checkpoint_size: core.machine.checkpoint_size(),
             applied_index: core.machine.applied().map_or(0, |log_id| log_id.index()),
             read_rounds: core.read_rounds.load(Ordering::Relaxed),
-            quota_bytes: core.quota.bytes(),
-            is_limited_by_memory: core.quota.is_limited_by_memory(),
+            quota_bytes: core.quota.limit(&core.store),
+            is_limited_by_memory: core.quota.is_limited_by_memory(&core.store),
+            is_almost_full: core.quota.is_almost_full(&core.store),
             store: core.store.statistics(),
         }
     }

@@ -18,89 +18,113 @@ use tokio::sync::Notify;
 const RESERVE: u64 = 16;
 /// How much larger than the old version a new one may be and still count as a small addition.
 const SMALL_BYTES: usize = 4 << 10;
+/// What each object takes off a member's capacity besides its size, for its copies in the caches of the loops. With this,
+/// small Deployments, Services and Ingresses fill about 85 % of the memory that a full store may have.
+const OBJECT_BYTES: u64 = 3 << 10;
+const WARNING_PERCENT: u64 = 80;
 
 /// The limit, and whether it was reached.
 #[derive(Debug, Default)]
 pub(crate) struct StoreQuota {
-    /// None if configured as 0.
+    /// None if configured as 0, which turns the limit of memory off too.
     configured: u64,
-    /// The configured limit, or what fits into this member's memory.
-    own: u64,
-    /// The last known limit of each other member.
+    /// What fits into this member's memory; 0 if that is unknown.
+    own_capacity: u64,
+    /// The last known capacity of each other member.
     others: Mutex<BTreeMap<u64, u64>>,
-    /// The smallest of all.
-    bytes: AtomicU64,
+    /// The smallest capacity of all.
+    capacity: AtomicU64,
     pub(crate) refusals: Notify,
     exempt: Vec<Bytes>,
-    /// The alarm ends when the state is not larger than this; 0 while there is no alarm.
+    /// The alarm ends when the weight is not larger than this; 0 while there is no alarm.
     ends_at: AtomicU64,
+    /// The weight at which the reserve begins. It is above the limit if that was lowered, or is new in this version.
+    reserve_start: AtomicU64,
 }
 
 impl StoreQuota {
-    pub(crate) fn new(bytes: u64, exempt: Vec<Bytes>) -> Self {
-        Self { configured: bytes, own: bytes, bytes: bytes.into(), exempt, ..Self::default() }
-    }
-
-    /// A configured limit of 0 turns this one off too.
-    pub(crate) fn within(self, capacity: Option<u64>) -> Self {
-        let own = capacity.map_or(self.own, |capacity| capacity.min(self.own));
-        Self { own, bytes: own.into(), ..self }
+    pub(crate) fn new(configured: u64, capacity: Option<u64>, exempt: Vec<Bytes>) -> Self {
+        let own_capacity = capacity.unwrap_or(0);
+        let quota = Self { configured, own_capacity, exempt, ..Self::default() };
+        quota.note_others([]);
+        quota
     }
 
     /// What this member reports to the others.
-    pub(crate) fn own_bytes(&self) -> u64 {
-        self.own
+    pub(crate) fn own_capacity(&self) -> u64 {
+        self.own_capacity
     }
 
-    pub(crate) fn is_limited_by_memory(&self) -> bool {
-        self.bytes() < self.configured
-    }
-
-    /// Takes the limits of all other members. One that has not answered keeps its earlier limit.
-    pub(crate) fn note_others(&self, limits: impl IntoIterator<Item = (u64, Option<u64>)>) {
+    /// Takes the capacities of all other members. One that has not answered keeps its earlier capacity.
+    pub(crate) fn note_others(&self, capacities: impl IntoIterator<Item = (u64, Option<u64>)>) {
         let mut others = self.others.lock();
-        let known = |(id, limit): (u64, Option<u64>)| Some((id, limit.or(others.get(&id).copied())?));
-        *others = limits.into_iter().filter_map(known).collect();
+        let known = |(id, capacity): (u64, Option<u64>)| Some((id, capacity.or(others.get(&id).copied())?));
+        *others = capacities.into_iter().filter_map(known).collect();
 
-        let smallest = others.values().copied().filter(|limit| *limit > 0).fold(self.own, u64::min);
-        if self.bytes.swap(smallest, Ordering::Relaxed) < smallest {
+        let all = others.values().chain([&self.own_capacity]).copied();
+        let smallest = all.filter(|capacity| *capacity > 0).min().unwrap_or(u64::MAX);
+        if self.capacity.swap(smallest, Ordering::Relaxed) != smallest {
             self.ends_at.store(0, Ordering::Relaxed);
+            self.reserve_start.store(u64::MAX, Ordering::Relaxed);
         }
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+    /// How many bytes the state may have with its present number of objects; 0 for no limit.
+    pub(crate) fn limit(&self, store: &Store) -> u64 {
+        let by_memory = self.capacity.load(Ordering::Relaxed).saturating_sub(store.key_count() * OBJECT_BYTES);
+        self.configured.min(by_memory.max(1))
+    }
+
+    pub(crate) fn is_limited_by_memory(&self, store: &Store) -> bool {
+        self.limit(store) < self.configured
+    }
+
+    /// The limit of an empty state.
+    fn weight_max(&self) -> u64 {
+        self.configured.min(self.capacity.load(Ordering::Relaxed))
+    }
+
+    /// The size of the state plus what its objects take off the limit, so that alarm and reserve have a fixed scale.
+    fn weight(&self, store: &Store) -> u64 {
+        let unused_capacity = self.capacity.load(Ordering::Relaxed).saturating_sub(self.configured);
+        store.used_bytes() + (store.key_count() * OBJECT_BYTES).saturating_sub(unused_capacity)
     }
 
     /// Checks whether an encoded transaction may be proposed; the error says why not.
     pub(crate) fn admit(&self, store: &Store, transaction: &Bytes) -> Result<(), String> {
-        let used = store.used_bytes();
-        if self.bytes() == 0 || (!self.is_on(used) && used + transaction.len() as u64 <= self.bytes()) {
+        let (weight, weight_max) = (self.weight(store), self.weight_max());
+        if weight_max == 0 {
+            return Ok(());
+        }
+        let start = weight.max(weight_max);
+        let reserve_start = self.reserve_start.fetch_min(start, Ordering::Relaxed).min(start);
+        if !self.is_on(weight) && weight + transaction.len() as u64 <= weight_max {
             return Ok(());
         }
         // A transaction that cannot be read changes nothing.
         let Ok(read) = Transaction::decode(transaction.clone()) else { return Ok(()) };
-        let room = (self.bytes() + self.bytes() / RESERVE).saturating_sub(used);
-        if self.may_go_on(store, &read, room) {
+        if self.may_go_on(store, &read, (reserve_start + weight_max / RESERVE).saturating_sub(weight)) {
             return Ok(());
         }
-        self.raise(used);
-        self.refusals.notify_one();
-        let (limit, remedy) = match self.is_limited_by_memory() {
+        self.refused(store);
+        let (cause, remedy) = match self.is_limited_by_memory(store) {
             true => ("for the memory of the smallest server", "give the servers more memory"),
             false => ("--store-quota", "start the servers with a larger quota"),
         };
         Err(format!(
-            "etcdserver: mvcc: database space exceeded: the store holds {used} bytes of at most {} ({limit}): delete what is \
+            "etcdserver: mvcc: database space exceeded: the store holds {} bytes of at most {} ({cause}): delete what is \
              not needed, which still works, or {remedy}",
-            self.bytes()
+            store.used_bytes(),
+            self.limit(store)
         ))
     }
 
-    fn may_go_on(&self, store: &Store, transaction: &Transaction, room: u64) -> bool {
+    /// New objects get only half of the reserve, so that they cannot stop deletions and the renewals of Leases.
+    fn may_go_on(&self, store: &Store, transaction: &Transaction, mut room: u64) -> bool {
         let mut added = 0;
         let mut removed = 0;
         let mut from_reserve = true;
+        let mut are_all_small = true;
         for operation in &transaction.operations {
             let there = |key: &Bytes| store.get(key).map_or(0, |record| size(&record));
             match operation {
@@ -110,46 +134,56 @@ impl StoreQuota {
                     added += after;
                     removed += before;
                     let small = before > 0 && after <= before + SMALL_BYTES;
+                    are_all_small &= small;
                     from_reserve &= small || self.exempt.iter().any(|prefix| key.starts_with(prefix));
                 }
                 Operation::Delete { key } => removed += there(key),
             }
+        }
+        if !are_all_small {
+            room = room.saturating_sub(self.weight_max() / RESERVE / 2);
         }
         added <= removed || (from_reserve && (added - removed) as u64 <= room)
     }
 
     /// Whether the limit was reached and the state is not yet well below it again.
     pub(crate) fn alarm(&self, store: &Store) -> bool {
-        self.bytes() > 0 && self.is_on(store.used_bytes())
+        self.weight_max() > 0 && self.is_on(self.weight(store))
     }
 
-    fn is_on(&self, used: u64) -> bool {
+    /// Whether the state is close to the limit, and still accepts all writes.
+    pub(crate) fn is_almost_full(&self, store: &Store) -> bool {
+        self.weight_max() > 0 && self.weight(store) > self.weight_max() / 100 * WARNING_PERCENT && !self.alarm(store)
+    }
+
+    fn is_on(&self, weight: u64) -> bool {
         let ends_at = self.ends_at.load(Ordering::Relaxed);
-        if used > self.bytes() {
-            self.raise(used);
-        } else if ends_at > 0 && used <= ends_at {
+        if weight > self.weight_max() {
+            self.raise(weight);
+        } else if ends_at > 0 && weight <= ends_at {
             self.ends_at.store(0, Ordering::Relaxed);
-            tracing::info!(used, quota = self.bytes(), "store has space again");
+            tracing::info!(used = weight, quota = self.weight_max(), "store has space again");
         }
         self.ends_at.load(Ordering::Relaxed) > 0
     }
 
-    /// Records that this member's leader refused a write.
+    /// Records that this member or its leader refused a write.
     pub(crate) fn refused(&self, store: &Store) {
-        self.raise(store.used_bytes());
+        self.raise(self.weight(store));
         self.refusals.notify_one();
     }
 
     /// A single write may be refused for its own size; the alarm is only for a state that is too large.
-    fn raise(&self, used: u64) {
-        if self.bytes() == 0 || used < self.bytes() / 2 {
+    fn raise(&self, weight: u64) {
+        let weight_max = self.weight_max();
+        if weight_max == 0 || weight < weight_max / 2 {
             return;
         }
-        let ends_at = used.min(self.bytes()) - self.bytes() / RESERVE;
+        let ends_at = weight.min(weight_max) - weight_max / RESERVE;
         if self.ends_at.swap(ends_at.max(1), Ordering::Relaxed) == 0 {
             tracing::error!(
-                used,
-                quota = self.bytes(),
+                used = weight,
+                quota = weight_max,
                 "store is full (--store-quota, or the memory of a server); refusing writes that make it larger"
             );
         }
@@ -163,113 +197,4 @@ fn size(record: &Record) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Instant;
-
-    use mvcc::HistoryLimits;
-
-    use super::*;
-
-    fn put(key: &str, size: usize) -> Operation {
-        let key = Bytes::copy_from_slice(key.as_bytes());
-        Operation::Put { key, body: vec![b'x'; size].into(), stamp_at: 0, attributes: Bytes::new() }
-    }
-
-    fn delete(key: &str) -> Operation {
-        Operation::Delete { key: Bytes::copy_from_slice(key.as_bytes()) }
-    }
-
-    fn one(operation: Operation) -> Transaction {
-        Transaction { preconditions: Vec::new(), operations: vec![operation] }
-    }
-
-    /// A store without history that holds 100 objects of 10,000 bytes.
-    fn full() -> std::sync::Arc<Store> {
-        let store = Store::new(HistoryLimits { ring_bytes_max: 0, ..HistoryLimits::default() });
-        for number in 0..100 {
-            store.apply(&one(put(&format!("/k/{number}"), 10_000)), Instant::now());
-        }
-        store
-    }
-
-    #[test]
-    fn what_makes_a_full_store_smaller_goes_on_and_what_makes_it_larger_does_not() {
-        let store = full();
-        let quota = StoreQuota::new(store.used_bytes() - 1, vec![Bytes::from_static(b"/leases/")]);
-        for (what, operation, expected) in [
-            ("a creation", put("/k/new", 10), false),
-            ("a much larger version", put("/k/1", 15_000), false),
-            ("a version with a mark on it", put("/k/1", 10_200), true),
-            ("a version as large", put("/k/1", 10_000), true),
-            ("a smaller version", put("/k/1", 10), true),
-            ("a deletion", delete("/k/1"), true),
-            ("a Lease", put("/leases/a", 500), true),
-            ("a Lease larger than the reserve", put("/leases/a", 200_000), false),
-        ] {
-            let admitted = quota.admit(&store, &one(operation).encode());
-            assert_eq!(admitted.is_ok(), expected, "{what}: {admitted:?}");
-            let text = admitted.err().unwrap_or_default();
-            assert!(expected || (text.contains("database space exceeded") && text.contains("--store-quota")), "{text}");
-        }
-        let both = Transaction { operations: vec![put("/k/new", 9000), delete("/k/1")], ..Transaction::default() };
-        assert_eq!(quota.admit(&store, &both.encode()), Ok(()), "smaller in total");
-        assert!(quota.alarm(&store));
-    }
-
-    #[test]
-    fn the_reserve_ends() {
-        let store = full();
-        let used = store.used_bytes();
-        let quota = StoreQuota::new((used + 2000) * RESERVE / (RESERVE + 1), Vec::new());
-        assert_eq!(quota.admit(&store, &one(put("/k/1", 10_500)).encode()), Ok(()));
-        assert!(quota.admit(&store, &one(put("/k/1", 14_000)).encode()).is_err());
-        assert_eq!(quota.admit(&store, &one(put("/k/1", 9000)).encode()), Ok(()));
-    }
-
-    #[test]
-    fn the_alarm_ends_by_itself_when_there_is_space_to_spare() {
-        let store = full();
-        let quota = StoreQuota::new(store.used_bytes() + 100, Vec::new());
-        assert!(!quota.alarm(&store));
-        let creation = one(put("/k/new", 1000)).encode();
-        assert!(quota.admit(&store, &creation).is_err());
-        store.apply(&one(delete("/k/1")), Instant::now());
-        store.apply(&one(delete("/k/2")), Instant::now());
-        assert!(quota.alarm(&store), "not after the first deleted object");
-        assert!(quota.admit(&store, &creation).is_err());
-        for number in 3..12 {
-            store.apply(&one(delete(&format!("/k/{number}"))), Instant::now());
-        }
-        assert_eq!(quota.admit(&store, &creation), Ok(()));
-        assert!(!quota.alarm(&store));
-    }
-
-    #[test]
-    fn without_a_limit_nothing_is_refused() {
-        let store = full();
-        let quota = StoreQuota::new(0, Vec::new());
-        assert_eq!(quota.admit(&store, &one(put("/k/new", 1_000_000)).encode()), Ok(()));
-        assert!(!quota.alarm(&store));
-    }
-
-    #[test]
-    fn the_smallest_member_decides_until_it_has_grown_or_left() {
-        let store = full();
-        let (used, creation) = (store.used_bytes(), one(put("/k/new", 1000)).encode());
-        let quota = StoreQuota::new(used * 4, Vec::new()).within(Some(used * 2));
-        assert_eq!((quota.admit(&store, &creation), quota.own_bytes()), (Ok(()), used * 2));
-
-        for (others, is_admitted) in [
-            (&[(2, Some(used)), (3, Some(0))][..], false),
-            (&[(2, None), (3, Some(0))], false),
-            (&[(2, Some(used * 3))], true),
-            (&[(2, Some(used))], false),
-            (&[], true),
-        ] {
-            quota.note_others(others.iter().copied());
-            let admitted = quota.admit(&store, &creation);
-            assert_eq!(admitted.is_ok(), is_admitted, "{others:?}");
-            assert!(admitted.err().is_none_or(|why| why.contains("memory of the smallest server")));
-        }
-    }
-}
+mod tests;

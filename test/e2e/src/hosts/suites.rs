@@ -75,6 +75,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("a_power_cut_is_predicted", super::availability::predicted),
     ("machines_meet_behind_a_new_router", super::renumbering::behind_a_new_router),
     ("small_servers_refuse_before_their_memory_is_full", super::growth::small_servers::refuse_in_time),
+    ("small_servers_count_small_objects", super::growth::small_servers::count_small_objects),
     ("small_servers_limit_the_store_of_the_others", super::growth::small_servers::limit_the_others),
     ("no_request_stops_a_server", super::growth::is_contained),
     ("the_backend_changes_under_traffic", super::wireguard::change::under_traffic),

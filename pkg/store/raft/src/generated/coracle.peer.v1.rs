@@ -417,6 +417,12 @@ pub struct StateReply {
     /// Problems of its server that do not affect clients, such as a failed backup.
     #[prost(string, repeated, tag = "19")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How large a state fits into its memory. Versions up to 0.5.0 leave out this field and the next.
+    #[prost(uint64, tag = "20")]
+    pub capacity_bytes: u64,
+    /// The memory of some member sets the quota.
+    #[prost(bool, tag = "21")]
+    pub limited_by_memory: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}
