@@ -9,6 +9,10 @@
 //! The hint of a segment's first frame is the length of the file. That of a frame with entries counts back to the newest
 //! committed one, with 1 for its last entry, so that a member knows after a power cut which entries it must keep. Version
 //! 0.5.0 ignores hints, and writes 0, which means "unknown".
+//!
+//! The records of a frame may be compressed as a whole, and may be followed by padding. Version 0.5.0 reads neither.
+
+use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
 use openraft::EntryPayload;
@@ -21,6 +25,14 @@ pub(super) const MAGIC: u32 = 0x4c47_4352;
 const ALIGNMENT: usize = 8;
 /// No counter gets this far, so a larger number is damage. Arithmetic with smaller ones cannot overflow.
 const NUMBER_MAX: u64 = 1 << 62;
+/// The kernel writes whole pages.
+const PAGE: u64 = 4096;
+/// In place of a record's type: the rest of the payload means nothing.
+const PADDING: u8 = 0;
+/// In place of the first record's type: two lengths follow, before and after compression, and then a block of LZ4.
+const COMPRESSED: u8 = 6;
+/// Smaller payloads gain nothing from compression, and larger ones would delay their answers.
+const COMPRESSIBLE_BYTES: RangeInclusive<usize> = 1 << 10..=64 << 10;
 
 /// An event in the log.
 #[derive(Debug, Clone, PartialEq)]
@@ -92,6 +104,31 @@ impl FrameBuilder {
 
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
+    }
+
+    /// Compresses the records if that halves them, as it does for the renewals of several Leases. No record may follow.
+    pub(super) fn compress(&mut self) {
+        let plain = &self.bytes[HEADER..];
+        if !COMPRESSIBLE_BYTES.contains(&plain.len()) {
+            return;
+        }
+        let (plain_bytes, block) = (plain.len(), lz4_flex::block::compress(plain));
+        if block.len() <= plain_bytes / 2 {
+            self.bytes.truncate(HEADER);
+            self.bytes.put_u8(COMPRESSED);
+            self.bytes.put_u32_le(plain_bytes as u32);
+            self.bytes.put_u32_le(block.len() as u32);
+            self.bytes.put_slice(&block);
+        }
+    }
+
+    /// Fills the page in which the frame at `offset` ends, if another such frame would not fit there and so cost two pages.
+    pub(super) fn pad_page(&mut self, offset: u64, file_bytes: u64) {
+        let size = self.bytes.len() as u64;
+        let page_end = (offset + size).next_multiple_of(PAGE);
+        if size <= PAGE && offset + 2 * size > page_end && page_end <= file_bytes {
+            self.bytes.resize((page_end - offset) as usize, PADDING);
+        }
     }
 
     /// Finishes the frame.
@@ -167,9 +204,13 @@ pub(super) fn any_frame_after(content: &Bytes, offset: usize, segment: u64) -> O
 
 /// The records of a frame; `None` if this version does not write such records.
 pub(super) fn records(mut payload: Bytes) -> Option<Vec<LogRecord>> {
+    if payload.first() == Some(&COMPRESSED) {
+        payload = decompress(&payload[1..])?.into();
+    }
     let mut records = Vec::new();
     while payload.has_remaining() {
         records.push(match payload.get_u8() {
+            PADDING => break,
             1 => LogRecord::Start {
                 vote: get_option(&mut payload, get_vote)?,
                 purged: get_option(&mut payload, get_log_id)?,
@@ -183,6 +224,12 @@ pub(super) fn records(mut payload: Bytes) -> Option<Vec<LogRecord>> {
         });
     }
     Some(records)
+}
+
+fn decompress(mut input: &[u8]) -> Option<Vec<u8>> {
+    let plain_bytes = Some(input.try_get_u32_le().ok()? as usize).filter(|bytes| COMPRESSIBLE_BYTES.contains(bytes))?;
+    let block_bytes = input.try_get_u32_le().ok()? as usize;
+    lz4_flex::block::decompress(input.get(..block_bytes)?, plain_bytes).ok()
 }
 
 fn put_option<T>(out: &mut Vec<u8>, value: Option<&T>, put: fn(&mut Vec<u8>, &T)) {
@@ -300,6 +347,28 @@ mod tests {
         let mut later = vec![0; 64];
         later.extend_from_slice(&bytes);
         assert_eq!(any_frame_after(&later.into(), 0, 5).unwrap().number, 77);
+    }
+
+    #[test]
+    fn similar_entries_take_one_page_for_each_frame() {
+        let mut offset = 0;
+        for number in 0..100 {
+            let lease = |index| format!("{:?} renewed at {index}", Vec::from_iter(0..200));
+            let all = Vec::from_iter((5 * number..5 * number + 5).map(|index| {
+                let payload = EntryPayload::Normal(Command(lease(index).into()));
+                LogRecord::Entry(Entry { log_id: LogId::new_term_index(1, index), payload })
+            }));
+            let mut builder = FrameBuilder::new(Vec::new());
+            all.iter().for_each(|record| builder.push(record));
+            builder.compress();
+            builder.pad_page(offset, u64::MAX);
+            let bytes = Bytes::from(builder.finish(1, number));
+
+            let end = offset + bytes.len() as u64;
+            assert_eq!(offset / PAGE, (end - 1) / PAGE, "frame {number}");
+            assert_eq!(records(frame_at(&bytes, 0, 1).unwrap().payload).unwrap(), all);
+            offset = end;
+        }
     }
 
     #[test]

@@ -77,6 +77,7 @@ pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<RecoveredLo
     }
     state.flushed = state.last;
     state.evict(config.cache_bytes);
+    state.cache.shrink_to_fit();
     // The entries are slices of their segments' buffers, and would keep all of those in memory.
     for entry in &mut state.cache {
         if let EntryPayload::Normal(command) = &mut entry.payload {

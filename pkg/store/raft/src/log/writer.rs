@@ -27,6 +27,8 @@ const RESERVED_BYTES: u64 = 1 << 20;
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// The first frame of a segment is no larger.
 const FIRST_FRAME_BYTES_MAX: u64 = 256;
+/// After such a pause, the writer has time to spare the disk: it compresses the frame and keeps the next within a page.
+const QUIET: Duration = Duration::from_millis(100);
 const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
@@ -74,6 +76,7 @@ impl LogWriter {
             vote,
             begun: None,
             buffer: Vec::new(),
+            written_at: Instant::now(),
         };
         run.publish_remaining();
         let thread = thread::Builder::new().name("log-writer".to_owned()).spawn(move || run.run())?;
@@ -159,6 +162,7 @@ struct WriterThread {
     /// A segment that has its name but no first frame yet.
     begun: Option<(u64, Arc<dyn DiskFile>)>,
     buffer: Vec<u8>,
+    written_at: Instant,
 }
 
 impl WriterThread {
@@ -250,8 +254,13 @@ impl WriterThread {
         if let Some((committed, (_, last))) = self.shared.state.lock().committed.zip(completions.entries) {
             frame.set_committed(committed.index(), last);
         }
+        if self.written_at.elapsed() > QUIET {
+            frame.compress();
+            frame.pad_page(self.position.offset.unwrap_or(0), self.capacity);
+        }
         *self.queue.writing.lock() = Some(Instant::now());
         let written = self.write_until_durable(frame);
+        self.written_at = Instant::now();
         *self.queue.writing.lock() = None;
         match written {
             Some(offset) => self.complete(completions, offset),

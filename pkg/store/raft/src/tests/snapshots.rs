@@ -102,3 +102,18 @@ async fn power_is_lost_while_a_state_is_taken_over() {
     assert!(crashes >= 3, "{crashes}");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_is_limited_in_bytes_as_well_as_in_entries() {
+    let mut cluster = Cluster::new();
+    cluster.config.entries_kept = 10_000;
+    cluster.config.log_bytes_kept = 2 * cluster.config.segment_bytes;
+    cluster.grow_to(1).await;
+    let node = cluster.nodes[&1].clone();
+    for number in 0..100 {
+        change(&node, &create(&format!("/k/{number}"), 3000)).await.unwrap();
+    }
+
+    eventually("a short log", || node.core.log.size() < 150_000).await;
+    cluster.stop().await;
+}
