@@ -64,18 +64,28 @@ pub trait Cached: DeserializeOwned + Send + Sync + 'static {
     /// Drops `metadata.managedFields`, which is larger than the rest of many objects. If an object is written back
     /// without it, the server leaves the field owners unchanged.
     fn forget_owners(&mut self) {}
+
+    /// The copy that a cache holds. See [`cached!`](crate::cached!) for views that several components share.
+    fn into_shared(self) -> Arc<Self> {
+        Arc::new(self)
+    }
 }
 
 /// An object in a cache, whatever its kind. Caches, reflectors and subscriptions work with this type, so that the program
 /// has one copy of them instead of a hundred.
 pub(crate) trait ErasedObject: Any + Send + Sync {
     fn key(&self) -> ObjectKey;
+    fn object_name(&self) -> &str;
     fn revision(&self) -> &str;
 }
 
 impl<T: Cached> ErasedObject for T {
     fn key(&self) -> ObjectKey {
         ObjectKey::of(self)
+    }
+
+    fn object_name(&self) -> &str {
+        self.name()
     }
 
     fn revision(&self) -> &str {
@@ -97,14 +107,30 @@ pub fn null_as_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(v
 
 /// Implements [`Cached`] for a slim struct with the text fields `namespace`, `name` and `resource_version`, directly or
 /// (after `at`) in a field: `cached!(Service, "", "v1", "services", at metadata)`.
+///
+/// With `; shared`, all caches of the process hold one copy of each version. Each component still reads it with its own
+/// identity, and gets another's copy only if that is equal to what it has read.
 #[macro_export]
 macro_rules! cached {
     ($type:ty, $group:literal, $version:literal, $plural:literal $(, at $metadata:ident)? $(; saved as $form:expr)?) => {
+        $crate::cached!(@with $type, $group, $version, $plural, [$($metadata)?] {
+            $(const SAVED_FORM: Option<$crate::SavedForm> = Some($form);)?
+        });
+    };
+    ($type:ty, $group:literal, $version:literal, $plural:literal $(, at $metadata:ident)?; shared) => {
+        $crate::cached!(@with $type, $group, $version, $plural, [$($metadata)?] {
+            fn into_shared(self) -> std::sync::Arc<Self> {
+                static COPIES: std::sync::LazyLock<$crate::Interner<$type>> = std::sync::LazyLock::new(Default::default);
+                COPIES.get(self, |object, hasher| std::hash::Hash::hash($crate::Cached::resource_version(object), hasher))
+            }
+        });
+    };
+    (@with $type:ty, $group:literal, $version:literal, $plural:literal, [$($metadata:ident)?] { $($more:tt)* }) => {
         impl $crate::Cached for $type {
             const GROUP: &'static str = $group;
             const VERSION: &'static str = $version;
             const PLURAL: &'static str = $plural;
-            $(const SAVED_FORM: Option<$crate::SavedForm> = Some($form);)?
+            $($more)*
 
             fn namespace(&self) -> &str {
                 &self$(.$metadata)?.namespace

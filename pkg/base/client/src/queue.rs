@@ -17,6 +17,8 @@ use crate::metrics;
 /// The delay after a key's first failure. It doubles with each further failure, up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(1000);
+/// How many keys an empty queue keeps room for. At a start, it has had those of all objects.
+pub(crate) const IDLE_CAPACITY: usize = 28;
 
 struct QueueState<K> {
     ready: VecDeque<K>,
@@ -175,6 +177,10 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         let now = Instant::now();
         if let Some(added) = state.dirty.remove(&key) {
             self.inner.metrics.waited.observe((now - added).as_secs_f64());
+        }
+        if state.ready.is_empty() {
+            state.ready.shrink_to(IDLE_CAPACITY);
+            state.dirty.shrink_to(IDLE_CAPACITY);
         }
         state.processing.insert(key.clone(), now);
         self.inner.metrics.depth.set(i64::try_from(state.ready.len()).unwrap_or(i64::MAX));

@@ -1,11 +1,12 @@
 //! The cache of an informer, with its indices, handlers and subscribers.
 
 mod handler;
+mod object_set;
 mod state;
 mod subscription;
 
 use std::any::Any;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
@@ -16,6 +17,7 @@ use tokio::sync::{Notify, watch};
 
 pub use self::handler::Handler;
 use self::handler::WeakHandler;
+use self::object_set::ObjectSet;
 use self::state::StoreState;
 use self::subscription::PendingChanges;
 pub use self::subscription::Subscription;
@@ -258,7 +260,7 @@ impl<T: Cached> ReflectorSink<T> for StoreFeeder {
 /// Prepares an object for the cache by removing what no loop reads.
 fn kept<T: Cached>(mut object: T) -> Arc<dyn ErasedObject> {
     object.forget_owners();
-    Arc::new(object)
+    object.into_shared()
 }
 
 /// A read handle to an informer's contents. Cheap to clone. The informer runs as long as one exists.
@@ -296,7 +298,7 @@ impl<T: Cached> Store<T> {
     /// The objects of one namespace, in any order.
     pub fn list_namespace(&self, namespace: &str) -> Vec<Arc<T>> {
         let state = self.core.state.read();
-        let objects = state.objects.get(namespace).into_iter().flat_map(HashMap::values);
+        let objects = state.objects.get(namespace).into_iter().flat_map(ObjectSet::iter);
         objects.cloned().map(typed).collect()
     }
 
@@ -338,11 +340,11 @@ impl<T: Cached> Index<T> {
     /// The objects with this value, in any order.
     pub fn get(&self, value: &str) -> Vec<Arc<T>> {
         let state = self.store.core.state.read();
-        let objects = state.indices[self.slot].entries.get(value).into_iter().flat_map(HashMap::values);
+        let objects = state.indices[self.slot].entries.get(value).into_iter().flat_map(ObjectSet::iter);
         objects.cloned().map(typed).collect()
     }
 
     pub fn count(&self, value: &str) -> usize {
-        self.store.core.state.read().indices[self.slot].entries.get(value).map_or(0, HashMap::len)
+        self.store.core.state.read().indices[self.slot].entries.get(value).map_or(0, ObjectSet::len)
     }
 }

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::meta::LabelledMeta;
 
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Namespace {
     pub metadata: LabelledMeta,
 }
 
-client::cached!(Namespace, "", "v1", "namespaces", at metadata);
+client::cached!(Namespace, "", "v1", "namespaces", at metadata; shared);

@@ -198,6 +198,6 @@ pub struct EndpointPort {
     pub port: Option<u16>,
 }
 
-client::cached!(Service, "", "v1", "services", at metadata);
+client::cached!(Service, "", "v1", "services", at metadata; shared);
 
-client::cached!(EndpointSlice, "discovery.k8s.io", "v1", "endpointslices", at metadata);
+client::cached!(EndpointSlice, "discovery.k8s.io", "v1", "endpointslices", at metadata; shared);

@@ -16,8 +16,8 @@ const DEFAULT: &str = "default";
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let namespaces = context.informers.get::<Namespace>(WatchScope::all());
-    let accounts =
-        context.informers.get::<ServiceAccount>(WatchScope::all().fields(&format!("metadata.name={DEFAULT}")));
+    // The controllers of tokens follow all accounts anyway.
+    let accounts = context.informers.get::<ServiceAccount>(WatchScope::all());
     namespaces.synced().await;
     accounts.synced().await;
     let queue = WorkQueue::new(NAME);
@@ -26,7 +26,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     tasks.feed(&accounts, {
         let queue = queue.clone();
         move |change| {
-            if change.new.is_none() {
+            if change.new.is_none() && change.key.name == DEFAULT {
                 queue.add(ObjectKey::new("", &change.key.namespace));
             }
         }

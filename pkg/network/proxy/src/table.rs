@@ -15,19 +15,15 @@ use crate::model::PortRules;
 use crate::rules::compute_ruleset;
 use crate::ruleset::{self, NftMap, Ruleset};
 
-struct ComputedRules {
-    ports: Vec<PortRules>,
-    rules: Ruleset,
-}
-
-/// The rules that Services had at the last script.
-type Before = BTreeMap<Arc<ObjectKey>, Ruleset>;
+/// The rules of some Services.
+type ServiceRules = BTreeMap<Arc<ObjectKey>, Ruleset>;
 
 pub struct NftTable {
     cluster_cidr: IpNet,
-    computed: HashMap<Arc<ObjectKey>, ComputedRules>,
-    /// The Services changed since the last script.
-    changed: Before,
+    /// The rules take several times the memory of the ports, so they are computed again when a Service changes.
+    ports: HashMap<Arc<ObjectKey>, Box<[PortRules]>>,
+    /// The Services changed since the last script, with the rules that they had then.
+    changed: ServiceRules,
     /// Elements with the Services that had them at the last script. Several may want the same: the first by name gets it.
     claims: BTreeSet<(NftMap, String, Arc<ObjectKey>)>,
     /// Whether the kernel has the rules of the last script.
@@ -39,8 +35,8 @@ impl NftTable {
     pub fn new(cluster_cidr: IpNet) -> Self {
         Self {
             cluster_cidr,
-            computed: HashMap::new(),
-            changed: Before::new(),
+            ports: HashMap::new(),
+            changed: ServiceRules::new(),
             claims: BTreeSet::new(),
             is_applied: false,
             suspects: StaleFrontends::default(),
@@ -62,21 +58,19 @@ impl NftTable {
 
     /// Replaces the ports of a Service.
     pub fn set(&mut self, key: &ObjectKey, ports: Vec<PortRules>) {
-        let (key, old) = match self.computed.remove_entry(key) {
-            Some((key, computed)) if computed.ports == ports => {
-                self.computed.insert(key, computed);
-                return;
-            }
-            Some((key, computed)) => (key, Some(computed)),
-            None => (Arc::new(key.clone()), None),
-        };
-        let old_ports = old.as_ref().map(|computed| computed.ports.as_slice()).unwrap_or_default();
-        self.suspects.add(old_ports, &ports);
-        self.changed.entry(key.clone()).or_insert_with(|| old.map(|computed| computed.rules).unwrap_or_default());
-        if !ports.is_empty() {
-            let rules = compute_ruleset(&ports, self.cluster_cidr);
-            self.computed.insert(key, ComputedRules { ports, rules });
+        if self.ports.get(key).is_some_and(|old| **old == *ports) {
+            return;
         }
+        let (key, old) = self.ports.remove_entry(key).unwrap_or_else(|| (Arc::new(key.clone()), Box::default()));
+        self.suspects.add(&old, &ports);
+        self.changed.entry(key.clone()).or_insert_with(|| compute_ruleset(&old, self.cluster_cidr));
+        if !ports.is_empty() {
+            self.ports.insert(key, ports.into());
+        }
+    }
+
+    fn rules_of(&self, service: &ObjectKey) -> Ruleset {
+        self.ports.get(service).map(|ports| compute_ruleset(ports, self.cluster_cidr)).unwrap_or_default()
     }
 
     /// Removes the entries of connection tracking that disagree with the last script, once that is applied.
@@ -86,58 +80,43 @@ impl NftTable {
 
     /// Whether the next script recreates the table, and so could lose clients with session affinity.
     pub fn has_sessions_to_keep(&self) -> bool {
-        !self.is_applied && self.computed.values().any(|computed| !computed.rules.sets.is_empty())
+        !self.is_applied && self.ports.keys().any(|service| !self.rules_of(service).sets.is_empty())
     }
 
     /// Returns the script with all changes since the last one, or `None` if there are none. If it recreates the table, the
     /// sets of session affinity among `present` stay.
     pub fn take_script(&mut self, present: &TableObjects) -> Option<String> {
-        let changed = std::mem::take(&mut self.changed);
-        let touched = self.touched(&changed);
-        let mut old = self.effective(&changed, &touched);
-        self.update_claims(&changed);
+        let before = std::mem::take(&mut self.changed);
+        let now = ServiceRules::from_iter(before.keys().map(|service| (service.clone(), self.rules_of(service))));
+        let touched = find_touched(&before, &now);
+        let mut old = self.effective(&before, &touched);
+        self.update_claims(&before, &now);
         if !std::mem::replace(&mut self.is_applied, true) {
             // Flows may have begun while there were no rules.
-            self.computed.values().for_each(|computed| self.suspects.add(&[], &computed.ports));
+            self.ports.values().for_each(|ports| self.suspects.add(&[], ports));
             return Some(ruleset::to_script_keeping_sessions(&self.all(), self.cluster_cidr, present));
         }
-        let mut new = self.effective(&Before::new(), &touched);
-        for (service, rules) in changed {
-            old.chains.extend(rules.chains);
-            old.sets.extend(rules.sets);
-            if let Some(computed) = self.computed.get(&service) {
-                new.chains.extend(computed.rules.chains.clone());
-                new.sets.extend(computed.rules.sets.clone());
+        let mut new = self.effective(&now, &touched);
+        for (all, changed) in [(&mut old, before), (&mut new, now)] {
+            for rules in changed.into_values() {
+                all.chains.extend(rules.chains);
+                all.sets.extend(rules.sets);
             }
         }
         old.script_to(&new, &ruleset::table(self.family()))
     }
 
-    /// The elements that differ between the earlier and the current rules.
-    fn touched(&self, changed: &Before) -> BTreeSet<(NftMap, String)> {
-        let none = Ruleset::default();
-        let mut touched = BTreeSet::new();
-        for (service, old) in changed {
-            let new = self.computed.get(service).map_or(&none, |computed| &computed.rules);
-            for (one, other) in [(old, new), (new, old)] {
-                let differs =
-                    |map: &NftMap, key: &String, value| other.elements.get(map).and_then(|m| m.get(key)) != Some(value);
-                for (map, elements) in &one.elements {
-                    let keys = elements.iter().filter(|(key, value)| differs(map, key, value)).map(|(key, _)| key);
-                    touched.extend(keys.map(|key| (*map, key.clone())));
-                }
-            }
-        }
-        touched
-    }
-
-    /// The elements with the values of their owners, whose rules come first from `before`.
-    fn effective(&self, before: &Before, elements: &BTreeSet<(NftMap, String)>) -> Ruleset {
+    /// The elements with the values of their owners, whose rules come first from `changed`.
+    fn effective(&self, changed: &ServiceRules, elements: &BTreeSet<(NftMap, String)>) -> Ruleset {
         let mut ruleset = Ruleset::default();
+        let mut unchanged = ServiceRules::new();
         for (map, key) in elements {
             let Some(owner) = self.owner(*map, key) else { continue };
-            let rules = before.get(owner).or_else(|| Some(&self.computed.get(owner)?.rules));
-            if let Some(value) = rules.and_then(|rules| rules.elements.get(map)?.get(key)) {
+            let rules = match changed.get(owner) {
+                Some(rules) => rules,
+                None => unchanged.entry(owner.clone()).or_insert_with(|| self.rules_of(owner)),
+            };
+            if let Some(value) = rules.elements.get(map).and_then(|elements| elements.get(key)) {
                 ruleset.insert(*map, key.clone(), value.clone());
             }
         }
@@ -149,26 +128,38 @@ impl NftTable {
         self.claims.range(first..).next().filter(|claim| claim.0 == map && claim.1 == key).map(|claim| &claim.2)
     }
 
-    fn update_claims(&mut self, changed: &Before) {
-        for (service, old) in changed {
-            for claim in claims(service, old) {
-                self.claims.remove(&claim);
-            }
-            let new = self.computed.get(service).into_iter().flat_map(|computed| claims(service, &computed.rules));
-            self.claims.extend(new);
+    fn update_claims(&mut self, before: &ServiceRules, now: &ServiceRules) {
+        for claim in before.iter().flat_map(|(service, rules)| claims(service, rules)) {
+            self.claims.remove(&claim);
         }
+        self.claims.extend(now.iter().flat_map(|(service, rules)| claims(service, rules)));
     }
 
     fn all(&self) -> Ruleset {
-        let ordered: BTreeMap<&Arc<ObjectKey>, &ComputedRules> = self.computed.iter().collect();
         let mut all = Ruleset::default();
-        ordered.values().for_each(|computed| all.merge(&computed.rules));
+        BTreeSet::from_iter(self.ports.keys()).into_iter().for_each(|service| all.merge(&self.rules_of(service)));
         all
     }
 
     pub fn has_rules(&self, service: &ObjectKey) -> bool {
-        self.computed.contains_key(service)
+        self.ports.contains_key(service)
     }
+}
+
+/// The elements that differ between the earlier and the current rules of the same Services.
+fn find_touched(before: &ServiceRules, now: &ServiceRules) -> BTreeSet<(NftMap, String)> {
+    let mut touched = BTreeSet::new();
+    for (old, new) in before.values().zip(now.values()) {
+        for (one, other) in [(old, new), (new, old)] {
+            let differs =
+                |map: &NftMap, key: &String, value| other.elements.get(map).and_then(|m| m.get(key)) != Some(value);
+            for (map, elements) in &one.elements {
+                let keys = elements.iter().filter(|(key, value)| differs(map, key, value)).map(|(key, _)| key);
+                touched.extend(keys.map(|key| (*map, key.clone())));
+            }
+        }
+    }
+    touched
 }
 
 fn claims(service: &Arc<ObjectKey>, rules: &Ruleset) -> impl Iterator<Item = (NftMap, String, Arc<ObjectKey>)> {

@@ -7,6 +7,7 @@ use compact_str::CompactString;
 
 use super::AnyChange;
 use super::handler::WeakHandler;
+use super::object_set::{ObjectSet, SetKey as _};
 use super::subscription::PendingChanges;
 use crate::cached::{ErasedObject, ObjectKey};
 
@@ -16,13 +17,8 @@ pub(super) type Extract = Box<dyn Fn(&dyn ErasedObject) -> Vec<CompactString> + 
 pub(super) struct IndexEntries {
     name: &'static str,
     extract: Extract,
-    /// The objects with each value, by [`address`].
-    pub entries: HashMap<CompactString, HashMap<usize, Arc<dyn ErasedObject>>>,
-}
-
-/// Identifies an object in memory, which is smaller and faster than its key.
-fn address(object: &Arc<dyn ErasedObject>) -> usize {
-    Arc::as_ptr(object).addr()
+    /// The objects with each value.
+    pub entries: HashMap<CompactString, ObjectSet<usize>>,
 }
 
 impl IndexEntries {
@@ -31,7 +27,7 @@ impl IndexEntries {
         if let Some(old) = old {
             for value in (self.extract)(&**old) {
                 let Some(objects) = self.entries.get_mut(&value) else { continue };
-                objects.remove(&address(old));
+                objects.remove(&usize::of(old));
                 if objects.is_empty() && !after.contains(&value) {
                     self.entries.remove(&value);
                 }
@@ -39,14 +35,14 @@ impl IndexEntries {
         }
         let Some(new) = new else { return };
         for value in after {
-            self.entries.entry(value).or_default().insert(address(new), new.clone());
+            self.entries.entry(value).or_default().insert(new.clone());
         }
     }
 }
 
 #[derive(Default)]
 pub(super) struct StoreState {
-    pub objects: HashMap<CompactString, HashMap<CompactString, Arc<dyn ErasedObject>>>,
+    pub objects: HashMap<CompactString, ObjectSet<CompactString>>,
     pub indices: Vec<IndexEntries>,
     pub subscribers: Vec<Weak<PendingChanges>>,
     /// New handlers that have not received the contents yet.
@@ -73,7 +69,7 @@ impl StoreState {
 
     pub fn put(&mut self, key: ObjectKey, new: Arc<dyn ErasedObject>) -> AnyChange {
         let namespace = self.objects.entry(key.namespace.clone()).or_default();
-        let old = namespace.insert(key.name.clone(), new.clone());
+        let old = namespace.insert(new.clone());
         self.len += usize::from(old.is_none());
         for index in &mut self.indices {
             index.change(old.as_ref(), Some(&new));
@@ -108,6 +104,6 @@ impl StoreState {
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<dyn ErasedObject>> {
-        self.objects.values().flat_map(HashMap::values)
+        self.objects.values().flat_map(ObjectSet::iter)
     }
 }

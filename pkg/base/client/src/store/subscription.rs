@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use super::{AnyChange, ObjectChange};
 use crate::cached::{Cached, ObjectKey};
+use crate::queue::IDLE_CAPACITY;
 
 /// The keys in the order of their first unread change, and the changes.
 type Merged = (VecDeque<ObjectKey>, HashMap<ObjectKey, AnyChange>);
@@ -50,8 +51,13 @@ impl PendingChanges {
     fn pop(&self) -> Option<AnyChange> {
         let mut guard = self.changes.lock();
         let (order, changes) = &mut *guard;
-        let key = order.pop_front()?;
-        changes.remove(&key)
+        let change = changes.remove(&order.pop_front()?);
+        // The first list passes through here as a whole, and its room is not needed again.
+        if order.is_empty() {
+            order.shrink_to(IDLE_CAPACITY);
+            changes.shrink_to(IDLE_CAPACITY);
+        }
+        change
     }
 }
 

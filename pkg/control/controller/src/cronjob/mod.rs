@@ -1,5 +1,6 @@
 //! CronJobs create a Job at each time of a schedule. Follows `k8s.io/kubernetes/pkg/controller/cronjob`.
 
+mod cached;
 mod plan;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{PostParams, PropagationPolicy};
 
+pub use self::cached::CachedCronJob;
 use crate::owner;
 use crate::skeleton::{
     self, ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, each, enqueue, ignore_not_found,
@@ -27,13 +29,13 @@ const WORKERS: usize = 5;
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 struct CronJobController {
-    cron_jobs: Store<CronJob>,
+    cron_jobs: Store<CachedCronJob>,
     jobs: Index<Job>,
     context: ControllerContext,
 }
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
-    let cron_jobs = context.informers.get::<CronJob>(WatchScope::all());
+    let cron_jobs = context.informers.get::<CachedCronJob>(WatchScope::all());
     let jobs = context.informers.get::<Job>(WatchScope::all());
     cron_jobs.synced().await;
     jobs.synced().await;
@@ -74,6 +76,7 @@ fn is_scheduled(job: &Job) -> bool {
 impl CronJobController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(cron_job) = self.cron_jobs.get_key(&key) else { return Ok(None) };
+        let cron_job = Box::new(cron_job.to_whole().map_err(kube::Error::SerdeError)?);
         let jobs = self.jobs.get(cron_job.metadata.uid.as_deref().unwrap_or(""));
         let mut status = cron_job.status.clone().unwrap_or_default();
         self.follow(&cron_job, &jobs, &mut status).await?;

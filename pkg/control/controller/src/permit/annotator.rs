@@ -16,6 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
+use crate::cronjob::CachedCronJob;
 use crate::owner::controller_of;
 use crate::pod::SlimPod;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, ignore_not_found};
@@ -47,7 +48,7 @@ struct PermitAnnotator {
     replica_sets: Store<ReplicaSet>,
     stateful_sets: Store<StatefulSet>,
     jobs: Store<Job>,
-    cron_jobs: Store<CronJob>,
+    cron_jobs: Store<CachedCronJob>,
     context: ControllerContext,
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use client::{Informers, ObjectChange, ObjectKey, Subscription, WatchScope};
-use k8s_openapi::api::core::v1::Namespace;
+use component_helpers::namespaces::Namespace;
 
 use super::{SchedulingLoop, devices, volumes};
 use crate::events::{ClusterEventKinds, EventSubject};
@@ -202,7 +202,7 @@ impl SchedulingLoop {
     }
 
     fn namespace_changed(&mut self, change: ObjectChange<Namespace>) {
-        let labels = change.new.map(|namespace| namespace.metadata.labels.clone().unwrap_or_default());
+        let labels = change.new.map(|namespace| namespace.metadata.labels.clone());
         self.cluster.set_namespace(&change.key.name, labels);
     }
 }
