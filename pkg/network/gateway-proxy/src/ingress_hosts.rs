@@ -92,8 +92,7 @@ pub struct IngressHosts(ByHost<Vec<Arc<NamespaceRoutes>>>);
 
 impl IngressHosts {
     /// `hosts` are all that `routes` has, each once.
-    pub fn add(&mut self, hosts: &[&str], routes: NamespaceRoutes) {
-        let routes = Arc::new(routes);
+    pub fn add(&mut self, hosts: &[String], routes: &Arc<NamespaceRoutes>) {
         for host in hosts {
             self.0.entry(host, Vec::new).push(routes.clone());
         }

@@ -83,6 +83,20 @@ impl PendingNotices {
         notices.into_iter().for_each(|notice| self.insert(api_version, kind, metadata, notice));
     }
 
+    pub fn extend(&mut self, other: &Self) {
+        for (object, (regarding, notices)) in &other.0 {
+            notices.iter().for_each(|notice| self.push(object.clone(), regarding.clone(), notice.clone()));
+        }
+    }
+
+    pub fn by_namespace(self) -> HashMap<String, Self> {
+        let mut namespaces = HashMap::<String, Self>::new();
+        for (object, entry) in self.0 {
+            namespaces.entry(entry.0.namespace.clone().unwrap_or_default()).or_default().0.insert(object, entry);
+        }
+        namespaces
+    }
+
     fn insert(&mut self, api_version: &str, kind: &str, metadata: &DetailedMeta, notice: EventNotice) {
         let regarding = ObjectReference {
             api_version: Some(api_version.to_owned()),
@@ -92,8 +106,11 @@ impl PendingNotices {
             uid: Some(metadata.uid.clone()),
             ..ObjectReference::default()
         };
-        let (_, notices) =
-            self.0.entry((metadata.uid.clone(), metadata.name.clone())).or_insert((regarding, Vec::new()));
+        self.push((metadata.uid.clone(), metadata.name.clone()), regarding, notice);
+    }
+
+    fn push(&mut self, object: (String, String), regarding: ObjectReference, notice: EventNotice) {
+        let (_, notices) = self.0.entry(object).or_insert((regarding, Vec::new()));
         let of_kind = notices.iter().filter(|other| discriminant(*other) == discriminant(&notice));
         if of_kind.count() < NOTICES_MAX && !notices.contains(&notice) {
             notices.push(notice);

@@ -23,13 +23,13 @@ pub struct Backends {
 }
 
 impl Backends {
-    /// Begins a new round: what it does not ask for is forgotten at the end of it.
-    pub fn begin(&mut self) {
-        self.previous = std::mem::take(&mut self.current);
+    /// Begins a new round: what it does not ask for is forgotten at the end of it, except in the kept namespaces.
+    pub fn begin(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.previous = self.current.extract_if(|service, _| !is_kept(&service.namespace)).collect();
     }
 
     pub fn end(&mut self) {
-        self.previous.clear();
+        self.previous = ByService::new();
     }
 
     fn known(&mut self, service: &ObjectKey, port: BackendPort, find: impl FnOnce() -> Endpoints) -> &BackendEntry {

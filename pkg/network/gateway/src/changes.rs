@@ -10,8 +10,12 @@ use tokio::sync::Notify;
 /// What has changed since the last update.
 #[derive(Default)]
 pub struct ObjectChanges {
-    /// More than endpoints.
+    /// Something that any route can depend on.
     pub routes: bool,
+    /// The namespaces whose Ingresses or Secrets have changed.
+    pub namespaces: HashSet<String>,
+    /// NetworkPolicies, which only references to other namespaces depend on.
+    pub policies: bool,
     /// Ports or addresses of Services, which only Gateways depend on.
     pub service_ports: bool,
     /// The Services that have come or gone, or have other ports or annotations.

@@ -19,10 +19,8 @@ pub const PROBES_MAX: usize = 200;
 /// Puts the oldest first: its routes and certificates count if others claim the same host and path. Canaries
 /// come last, because the main Ingress keeps its paths and gives them their share.
 pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
-    ingresses.sort_by(|a, b| {
-        let [a, b] = [&a.metadata, &b.metadata].map(|meta| (is_canary(&meta.annotations), meta.creation_order()));
-        a.cmp(&b)
-    });
+    ingresses.sort_unstable_by(|a, b| a.metadata.creation_order().cmp(&b.metadata.creation_order()));
+    ingresses.sort_by_key(|ingress| is_canary(&ingress.metadata.annotations));
 }
 
 /// A path or the default backend of an Ingress.

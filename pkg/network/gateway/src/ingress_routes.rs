@@ -24,6 +24,7 @@ use crate::annotations::IngressSettings;
 use crate::backends::Backends;
 use crate::class::IngressDialect;
 use crate::compile::{PROBES_MAX, PathClaim, compile_routes};
+use crate::compiled_namespaces::{CompiledNamespace, CompiledNamespaces, find_entangled};
 use crate::host_aliases::HostRedirect;
 use crate::ingress_rules::CompiledAnnotationCache;
 use crate::path_routes::{PathRoutes, ServedIngresses};
@@ -37,31 +38,36 @@ pub struct IngressRoutes {
 }
 
 impl IngressRoutes {
+    /// Compiles the namespaces that `compiled` lacks, and joins the routes of all.
     pub fn new(
         served: &ServedIngresses<'_>,
+        compiled: &mut CompiledNamespaces,
         sources: &IngressSources,
         backends: &mut Backends,
         prepared: &mut CompiledAnnotationCache,
         findings: &mut PendingNotices,
     ) -> Self {
-        let mut namespaces = BTreeMap::<&str, Vec<_>>::new();
-        for ingress in served.all {
-            namespaces.entry(&ingress.metadata.namespace).or_default().push(ingress.clone());
-        }
+        let is_missing = |ingress: &&Arc<Ingress>| !compiled.contains(&ingress.metadata.namespace);
+        let missing = Vec::from_iter(served.all.iter().filter(is_missing).cloned());
+        let fresh = ServedIngresses { all: &missing, traefik_ranges: served.traefik_ranges.clone(), ..*served };
+        let snippet_routes = compile_namespaces(PathRoutes::new(&fresh, sources, backends, prepared), compiled);
 
-        let mut paths = PathRoutes::new(served, sources, backends, prepared, findings);
         let mut ports = <[IngressHosts; 2]>::default();
         let mut passthrough = PassthroughHosts::new();
-        for (namespace, ingresses) in &namespaces {
-            passthrough.extend(add_namespace(namespace, ingresses, &mut paths, &mut ports));
+        let mut has_address_lists = served.traefik_ranges.is_some();
+        for namespace in compiled.all() {
+            for (port, routes) in ports.iter_mut().zip(&namespace.routes) {
+                port.add(&namespace.hosts, routes);
+            }
+            passthrough.extend(namespace.passthrough.clone());
+            has_address_lists |= namespace.has_address_lists;
+            findings.extend(&namespace.notices);
         }
-        let snippet_routes = Arc::new(snippet_routes(&mut paths));
-        let has_address_lists = paths.finish() || served.traefik_ranges.is_some();
-        for ingresses in namespaces.values() {
+        for ingresses in by_namespace(&missing).values() {
             report_taken_paths(ingresses, served, &ports[1], findings);
         }
 
-        let passthrough = Arc::new(passthrough);
+        let (snippet_routes, passthrough) = (Arc::new(snippet_routes), Arc::new(passthrough));
         let [http, https] = ports.map(|ingresses| PortRoutes {
             ingresses,
             snippet_routes: snippet_routes.clone(),
@@ -72,13 +78,32 @@ impl IngressRoutes {
     }
 }
 
-/// Adds the tables of a namespace to the ports for HTTP and for HTTPS.
-fn add_namespace(
-    namespace: &str,
-    ingresses: &[Arc<Ingress>],
-    paths: &mut PathRoutes<'_>,
-    ports: &mut [IngressHosts; 2],
-) -> PassthroughHosts {
+fn by_namespace(ingresses: &[Arc<Ingress>]) -> BTreeMap<&str, Vec<Arc<Ingress>>> {
+    let mut namespaces = BTreeMap::<&str, Vec<_>>::new();
+    for ingress in ingresses {
+        namespaces.entry(&ingress.metadata.namespace).or_default().push(ingress.clone());
+    }
+    namespaces
+}
+
+/// Adds the namespaces of `paths` to `compiled`, and returns their [`snippet_routes`].
+fn compile_namespaces(mut paths: PathRoutes<'_>, compiled: &mut CompiledNamespaces) -> ByHost<IngressRoute> {
+    let entangled = find_entangled(paths.served);
+    let namespaces = by_namespace(paths.served.all);
+    let all = Vec::from_iter(namespaces.iter().map(|(name, ingresses)| compile_namespace(name, ingresses, &mut paths)));
+    let snippet_routes = snippet_routes(&mut paths);
+
+    let (notices, dependent) = paths.finish();
+    let mut notices = notices.by_namespace();
+    for (namespace, mut one) in namespaces.into_keys().zip(all) {
+        one.notices = notices.remove(namespace).unwrap_or_default();
+        one.is_reusable &= !entangled.contains(namespace) && !dependent.contains(namespace);
+        compiled.insert(namespace, one);
+    }
+    snippet_routes
+}
+
+fn compile_namespace(namespace: &str, ingresses: &[Arc<Ingress>], paths: &mut PathRoutes<'_>) -> CompiledNamespace {
     let served = paths.served;
     let (of_traefik, mut others): (Vec<_>, Vec<_>) =
         ingresses.iter().cloned().partition(|ingress| served.dialect(ingress) == IngressDialect::Traefik);
@@ -122,14 +147,19 @@ fn add_namespace(
     }
 
     let passthrough = facts.passthrough(ingresses, paths);
-    let hosts = Vec::from_iter(hosts);
-    let table = Arc::new(table);
-    let app_roots = Arc::new(facts.app_roots);
-    for (port, routers) in ports.iter_mut().zip(routers) {
-        let traefik = TraefikRouters::new(routers);
-        port.add(&hosts, NamespaceRoutes { table: table.clone(), traefik, app_roots: app_roots.clone() });
+    let (table, app_roots) = (Arc::new(table), Arc::new(facts.app_roots));
+    let routes = routers
+        .map(TraefikRouters::new)
+        .map(|traefik| Arc::new(NamespaceRoutes { table: table.clone(), traefik, app_roots: app_roots.clone() }));
+    CompiledNamespace {
+        ingresses: ingresses.iter().map(Arc::downgrade).collect(),
+        hosts: hosts.into_iter().map(str::to_owned).collect(),
+        routes,
+        passthrough,
+        has_address_lists: ingresses.iter().any(|ingress| paths.judges_addresses(ingress)),
+        notices: PendingNotices::default(),
+        is_reusable: ingresses.iter().all(|ingress| paths.settings(ingress).server_snippet.is_none()),
     }
-    passthrough
 }
 
 /// The routes without a backend that apply a `server-snippet` to the rest of its host.

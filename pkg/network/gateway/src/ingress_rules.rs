@@ -47,10 +47,12 @@ fn reuse<K: std::hash::Hash + Eq, V: Clone>(rounds: &mut [HashMap<K, V>; 2], key
 }
 
 impl CompiledAnnotationCache {
-    pub fn begin(&mut self) {
+    /// The routes of the kept namespaces stay, and so do their passwords and counts.
+    pub fn begin(&mut self, is_kept: impl Fn(&str) -> bool) {
         self.patterns[1] = std::mem::take(&mut self.patterns[0]);
-        self.passwords[1] = std::mem::take(&mut self.passwords[0]);
-        self.client_limits[1] = std::mem::take(&mut self.client_limits[0]);
+        self.passwords[1] = self.passwords[0].extract_if(|(secret, ..), _| !is_kept(&secret.namespace)).collect();
+        self.client_limits[1] =
+            self.client_limits[0].extract_if(|(ingress, _), _| !is_kept(&ingress.namespace)).collect();
     }
 
     /// Adds the regular expression that a path is, or becomes beside another one.

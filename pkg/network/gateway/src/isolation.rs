@@ -41,7 +41,7 @@ impl PodIsolation {
         let policies = informers.get(WatchScope::all());
         let definition = informers.get(WatchScope::object("", DEFINITION));
         let handlers = (
-            on_change(&policies, pending, |changes, _| changes.routes = true),
+            on_change(&policies, pending, |changes, _| changes.policies = true),
             on_change(&definition, pending, |changes, _| changes.routes = true),
         );
         Self { policies, definition, of_cluster: RwLock::default(), _handlers: handlers }

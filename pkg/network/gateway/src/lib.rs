@@ -21,6 +21,7 @@ mod challenge_answers;
 mod changes;
 mod class;
 mod compile;
+mod compiled_namespaces;
 mod default_certificate;
 mod destinations;
 mod detour;

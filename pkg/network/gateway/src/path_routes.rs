@@ -1,6 +1,6 @@
 //! From one path of an Ingress to its route: the backend, and the settings of the Ingress, its Service and its canary.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use client::ObjectKey;
@@ -58,7 +58,9 @@ pub struct PathRoutes<'a> {
     sources: &'a IngressSources,
     backends: &'a mut Backends,
     pub prepared: &'a mut CompiledAnnotationCache,
-    findings: &'a mut PendingNotices,
+    findings: PendingNotices,
+    /// The namespaces whose routes or notices depend on the objects of others.
+    dependent: HashSet<String>,
     rules: HashMap<ObjectKey, IngressRules>,
     hosts: SettingsByHost<'a>,
     /// By Service, port, and whether the class is `traefik`.
@@ -73,10 +75,10 @@ impl<'a> PathRoutes<'a> {
         sources: &'a IngressSources,
         backends: &'a mut Backends,
         prepared: &'a mut CompiledAnnotationCache,
-        findings: &'a mut PendingNotices,
     ) -> Self {
-        let (rules, hosts, refusals, canaries) = Default::default();
-        let mut paths = Self { served, sources, backends, prepared, findings, rules, hosts, refusals, canaries };
+        let (findings, dependent, rules, hosts, refusals, canaries) = Default::default();
+        let mut paths =
+            Self { served, sources, backends, prepared, findings, dependent, rules, hosts, refusals, canaries };
         let mut hosts = SettingsByHost::default();
         for ingress in served.all {
             hosts.add(ingress, paths.settings(ingress));
@@ -110,7 +112,7 @@ impl<'a> PathRoutes<'a> {
     }
 
     fn rules_of(&mut self, ingress: &Ingress) -> (&mut IngressRules, &mut CompiledAnnotationCache) {
-        let Self { rules, sources, backends, prepared, findings, served, .. } = self;
+        let Self { rules, sources, backends, prepared, findings, dependent, served, .. } = self;
         let rules = rules.entry(ObjectKey::of(ingress)).or_insert_with(|| {
             // The machine cannot resolve the names of Services, so their endpoints get the question directly.
             let find_decider = |host: &str, port: BackendPort| {
@@ -125,6 +127,7 @@ impl<'a> PathRoutes<'a> {
                 });
                 let check = (key.namespace != *namespace)
                     .then(|| sources.destinations.check_for(namespace, Some(key), ReferenceUse::Authentication));
+                dependent.extend(check.is_some().then(|| namespace.clone()));
                 refusal.map_or(Ok(ExternalAuthTarget::Service(backend, check)), Err)
             };
             let dialect = served.dialect(ingress);
@@ -139,7 +142,11 @@ impl<'a> PathRoutes<'a> {
         self.findings.add(claim.ingress, missing.map(EventNotice::NoBackend));
         let backend = self.backends.get(&service, port.clone(), || self.sources.endpoints(&service, port));
         let refusal = self.refusals.entry((service.clone(), port.port.to_string(), port.is_of_traefik));
-        let refusal = refusal.or_insert_with(|| self.sources.find_refusal(&service, port));
+        let refusal = refusal.or_insert_with(|| {
+            let endpoints = self.sources.endpoints(&service, port);
+            self.dependent.extend(endpoints.check.is_some().then(|| service.namespace.to_string()));
+            self.sources.find_refusal(&service, port, &endpoints)
+        });
         self.findings.add(claim.ingress, refusal.clone().map(EventNotice::Refused));
         backend
     }
@@ -219,18 +226,20 @@ impl<'a> PathRoutes<'a> {
         Some(Canary::new(self.backend(&claim, &BackendPort { port: claim.service.port.clone(), ..*port }), policy))
     }
 
-    /// Reports the notices of all Ingresses. Returns whether one admits or limits clients by their addresses.
-    pub fn finish(mut self) -> bool {
+    /// Whether the Ingress admits or limits clients by their addresses.
+    pub fn judges_addresses(&mut self, ingress: &Ingress) -> bool {
+        let settings = self.settings(ingress);
+        !settings.ranges.is_empty()
+            || settings.client_limits.is_some()
+            || settings.snippets().any(Snippet::judges_addresses)
+    }
+
+    /// Returns the notices of all Ingresses, and the namespaces that depend on the objects of others.
+    pub fn finish(mut self) -> (PendingNotices, HashSet<String>) {
         for ((_, host, path), (claim, _)) in self.canaries.iter().filter(|(_, (_, has_main))| !has_main) {
             let why = format!("no other Ingress of this namespace has {host}{path}, which a canary needs");
             self.findings.add(claim.ingress, [EventNotice::Ignored(why)]);
         }
-        let by_address = |settings: &IngressSettings| {
-            !settings.ranges.is_empty()
-                || settings.client_limits.is_some()
-                || settings.snippets().any(Snippet::judges_addresses)
-        };
-        let has_address_lists = self.rules.values().any(|rules| by_address(&rules.settings));
         for ingress in self.served.all {
             let Some(IngressRules { settings, .. }) = self.rules.remove(&ObjectKey::of(&**ingress)) else { continue };
             // Such a canary has no route of its own that could be closed.
@@ -238,6 +247,6 @@ impl<'a> PathRoutes<'a> {
             let is_true = |notice: &EventNotice| has_routes || !matches!(notice, EventNotice::Closed(_));
             self.findings.add(ingress, settings.notices.into_iter().filter(is_true));
         }
-        has_address_lists
+        (self.findings, self.dependent)
     }
 }

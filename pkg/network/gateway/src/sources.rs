@@ -102,9 +102,11 @@ impl IngressSources {
             }),
             on_change(&secrets, pending, move |changes, change| {
                 let mut secrets = change.old.iter().chain(&change.new);
-                changes.routes |= secrets.any(|secret| !secret.data.is_empty());
                 // Even an empty Secret keeps a certificate from being ordered.
-                changes.routes |= has_acme && (change.old.is_none() || change.new.is_none());
+                let concerns_orders = has_acme && (change.old.is_none() || change.new.is_none());
+                if concerns_orders || secrets.any(|secret| !secret.data.is_empty()) {
+                    changes.namespaces.insert(change.key.namespace.to_string());
+                }
             }),
         );
         let cluster_domain = cluster_domain.to_owned();
@@ -164,8 +166,7 @@ impl IngressSources {
     }
 
     /// Says why the namespace of a backend may not use it. An outside name has no addresses yet, so only requests find that out.
-    pub fn find_refusal(&self, key: &ObjectKey, port: &BackendPort) -> Option<String> {
-        let endpoints = self.endpoints(key, port);
+    pub fn find_refusal(&self, key: &ObjectKey, port: &BackendPort, endpoints: &Endpoints) -> Option<String> {
         let check = endpoints.check.as_ref()?;
         let literal = endpoints.name.as_ref().and_then(|(host, port)| Some(SocketAddr::new(host.parse().ok()?, *port)));
         if let Some(address) = literal.or(endpoints.addresses.first().copied()) {
@@ -229,7 +230,7 @@ impl IngressSources {
     }
 
     pub fn report_annotations(&self, key: &ObjectKey, findings: &mut PendingNotices) {
-        let Some(service) = self.services.get_key(key) else { return };
+        let Some(service) = self.services.get_key(key).filter(|it| !it.metadata.annotations.is_empty()) else { return };
         // The Ingresses of the Service tell that they are closed.
         let notices = ServiceSettings::read(&service).notices.into_iter().map(|notice| match notice {
             EventNotice::Closed(why) => EventNotice::Ignored(why),

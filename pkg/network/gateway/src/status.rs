@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use client::{Api, Client, Informer, Informers, WatchScope};
+use client::{Api, Client, Informer, Informers, ObjectKey, WatchScope};
 use component_helpers::ingress_classes::{GATEWAY_MANAGER as MANAGER, IngressClass};
 use component_helpers::meta::DetailedMeta;
 use component_helpers::nodes::Node;
@@ -30,12 +30,23 @@ pub async fn run(informers: Informers, virtual_address: Option<IpAddr>) -> Resul
     let mut changes = (ingresses.subscribe(), classes.subscribe(), nodes.subscribe(), service.subscribe());
     tokio::join!(nodes.synced(), service.synced());
     let mut writes = StatusWrites::default();
+    // `None` stands for all Ingresses.
+    let mut changed: Option<Vec<ObjectKey>> = None;
     loop {
-        while changes.0.try_next().is_some() || changes.1.try_next().is_some() || changes.2.try_next().is_some() {}
+        while let Some(change) = changes.0.try_next() {
+            changed.iter_mut().for_each(|keys| keys.push(change.key.clone()));
+        }
+        while changes.1.try_next().is_some() || changes.2.try_next().is_some() || changes.3.try_next().is_some() {
+            changed = None;
+        }
         let addresses = find_published_addresses(&service, &nodes.store().list(), virtual_address);
         let classes_of_ours = OwnClasses::find(&classes.store().list());
-        // Without a node, no address is better known than the old ones.
-        let all = if addresses.is_empty() { Vec::new() } else { ingresses.store().list() };
+        let all = match changed {
+            // Without a node, no address is better known than the old ones.
+            _ if addresses.is_empty() => Vec::new(),
+            Some(keys) => keys.iter().filter_map(|key| ingresses.store().get_key(key)).collect(),
+            None => ingresses.store().list(),
+        };
         writes.forget_old();
         let mut is_done = true;
         let none = BTreeSet::new();
@@ -43,13 +54,13 @@ pub async fn run(informers: Informers, virtual_address: Option<IpAddr>) -> Resul
             let wanted = if classes_of_ours.include(ingress) { &addresses } else { &none };
             is_done &= update(informers.client(), ingress, wanted, &mut writes).await;
         }
-        tokio::select! {
-            _ = changes.0.next() => {}
-            _ = changes.1.next() => {}
-            _ = changes.2.next() => {}
-            _ = changes.3.next() => {}
-            () = tokio::time::sleep(RETRY), if !is_done => {}
-        }
+        changed = tokio::select! {
+            change = changes.0.next() => change.filter(|_| is_done).map(|change| vec![change.key]),
+            _ = changes.1.next() => None,
+            _ = changes.2.next() => None,
+            _ = changes.3.next() => None,
+            () = tokio::time::sleep(RETRY), if !is_done => None,
+        };
     }
 }
 

@@ -26,9 +26,10 @@ use crate::Config;
 use crate::backends::Backends;
 use crate::budget::{RouteBudget, ingress_size};
 use crate::certificate_review::ReviewedCertificates;
-use crate::changes::{PendingChanges, on_change};
+use crate::changes::{ObjectChanges, PendingChanges, on_change};
 use crate::class::{OwnClasses, find_missing_class};
 use crate::compile::sort_by_age;
+use crate::compiled_namespaces::CompiledNamespaces;
 use crate::default_certificate;
 use crate::destinations::ReferenceUse;
 use crate::gateway_api::{self, GatewayApi, GatewayApiSnapshot, GatewayPlan, GatewayPlanInputs, Patches, PortUse};
@@ -61,6 +62,7 @@ pub struct RouteController {
     _handlers: (Handler<Ingress>, Handler<IngressClass>),
     pending: Arc<PendingChanges>,
     sources: Option<IngressSources>,
+    compiled: CompiledNamespaces,
     backends: Backends,
     certificates: SecretCache,
     prepared: CompiledAnnotationCache,
@@ -94,7 +96,9 @@ impl RouteController {
         // The first update replaces the routes in any case.
         pending.add(|changes| changes.routes = true);
         let handlers = (
-            on_change(&ingresses, &pending, |changes, change| changes.routes |= affects_routes(change)),
+            on_change(&ingresses, &pending, |changes, change| {
+                changes.namespaces.extend(affects_routes(change).then(|| change.key.namespace.to_string()));
+            }),
             on_change(&classes, &pending, |changes, _| changes.routes = true),
         );
         Ok(Self {
@@ -111,6 +115,7 @@ impl RouteController {
             _handlers: handlers,
             pending,
             sources: None,
+            compiled: CompiledNamespaces::default(),
             backends: Backends::default(),
             certificates: SecretCache::default(),
             prepared: CompiledAnnotationCache::default(),
@@ -160,11 +165,7 @@ impl RouteController {
     async fn update(&mut self) -> Result<(), pki::Error> {
         tokio::join!(self.ingresses.synced(), self.classes.synced());
         let changes = self.pending.take();
-        let is_backend = |service: &ObjectKey| {
-            let has_alias = |sources: &IngressSources| !sources.aliases.get(&service.to_string()).is_empty();
-            self.backends.of(service).next().is_some() || self.sources.as_ref().is_some_and(has_alias)
-        };
-        if changes.routes || changes.redefined.iter().any(is_backend) || (changes.service_ports && self.has_gateways) {
+        if self.forget_changed_routes(&changes) {
             self.replace_routes().await?;
         }
         let Some(sources) = &self.sources else { return Ok(()) };
@@ -176,10 +177,33 @@ impl RouteController {
                 if sources.destinations.may_lead_to_node(&endpoints) {
                     sources.follow_host_ports(&self.config.informers, &self.pending).await;
                 }
+                if endpoints.check.is_some() && backend.endpoints().check.is_none() {
+                    // A hand-made EndpointSlice can lead to another namespace.
+                    self.pending.add(|changes| _ = changes.namespaces.insert(service.namespace.to_string()));
+                }
                 backend.set(endpoints);
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the routes have to be replaced.
+    fn forget_changed_routes(&mut self, changes: &ObjectChanges) -> bool {
+        let is_backend = |service: &&ObjectKey| {
+            let has_alias = |sources: &IngressSources| !sources.aliases.get(&service.to_string()).is_empty();
+            self.backends.of(service).next().is_some() || self.sources.as_ref().is_some_and(has_alias)
+        };
+        let of_services = changes.redefined.iter().filter(is_backend).map(|service| service.namespace.as_str());
+        let namespaces = Vec::from_iter(of_services.chain(changes.namespaces.iter().map(String::as_str)));
+        if changes.routes {
+            self.compiled = CompiledNamespaces::default();
+        }
+        namespaces.iter().for_each(|namespace| self.compiled.forget(namespace));
+
+        changes.routes
+            || !namespaces.is_empty()
+            || (changes.policies && self.compiled.has_dependent())
+            || (changes.service_ports && self.has_gateways)
     }
 
     async fn replace_routes(&mut self) -> Result<(), pki::Error> {
@@ -194,9 +218,7 @@ impl RouteController {
         self.follow_sources(!ingresses.is_empty() || self.has_gateways).await;
         let mut routes = HashMap::new();
         let mut sites = BTreeMap::new();
-        self.backends.begin();
         self.certificates.begin();
-        self.prepared.begin();
         let mut findings = PendingNotices::default();
         let values = self.traefik_values(&own, &mut findings);
         let mut budget = RouteBudget::default();
@@ -336,11 +358,15 @@ impl RouteController {
         routes: &mut HashMap<ListenerAddress, PortRoutes>,
         findings: &mut PendingNotices,
     ) {
+        self.compiled.forget_outdated(served);
+        self.backends.begin(|namespace| self.compiled.contains(namespace));
+        self.prepared.begin(|namespace| self.compiled.contains(namespace));
         self.has_address_lists = false;
         let Some(sources) = self.sources.as_ref().filter(|_| !served.all.is_empty()) else { return };
         let IngressPorts { http, https } = self.ingress_ports;
         let [http, https] = [http, https].map(ListenerAddress::shared);
-        let built = IngressRoutes::new(served, sources, &mut self.backends, &mut self.prepared, findings);
+        let built =
+            IngressRoutes::new(served, &mut self.compiled, sources, &mut self.backends, &mut self.prepared, findings);
         self.has_address_lists = built.has_address_lists;
         routes.extend([(http, built.http), (https, built.https)]);
     }

@@ -1,5 +1,6 @@
 //! Ingresses that some nodes serve themselves. Once there is one, these nodes need ports 80 and 443.
 
+use client::ObjectKey;
 use component_helpers::ingress_classes::GATEWAY_MANAGER;
 use component_helpers::meta::DetailedMeta;
 use serde::Deserialize;
@@ -32,6 +33,10 @@ impl Ingress {
     pub fn is_served(&self, class: &str) -> bool {
         (self.spec.ingress_class_name == class || self.metadata.has_status_manager(GATEWAY_MANAGER))
             && !self.status.load_balancer.ingress.is_empty()
+    }
+
+    pub fn age(&self) -> (&str, bool, ObjectKey) {
+        self.status.age(&self.metadata)
     }
 
     pub fn is_served_by(&self, host: &LoadBalancerHost) -> bool {

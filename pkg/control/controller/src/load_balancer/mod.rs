@@ -60,6 +60,8 @@ struct LoadBalancerController {
     queue: WorkQueue<()>,
     services: Store<Service>,
     ingresses: Store<Ingress>,
+    /// The one that the last plan has used. Younger ones change nothing.
+    oldest_ingress: Mutex<Option<Arc<Ingress>>>,
     nodes: Store<Node>,
     /// With a pool, unless another gateway serves them.
     gateways: Option<GatewayWatches>,
@@ -86,6 +88,7 @@ pub async fn run(context: ControllerContext, settings: LoadBalancerSettings) -> 
         queue,
         services: services.store(),
         ingresses: ingresses.store(),
+        oldest_ingress: Mutex::default(),
         nodes: nodes.store(),
         slices: slices::by_service(&slices.store()),
         settings,
@@ -98,7 +101,7 @@ pub async fn run(context: ControllerContext, settings: LoadBalancerSettings) -> 
             c.queue.add(());
         }
     });
-    tasks.feed_with(&ingresses, &controller, |c, _| c.queue.add(()));
+    tasks.feed_with(&ingresses, &controller, |c, change| c.on_ingress(change));
     tasks.feed_with(&nodes, &controller, |c, change| {
         if change.old.as_deref().map(LoadBalancerHost::new) != change.new.as_deref().map(LoadBalancerHost::new) {
             c.queue.add(());
@@ -110,6 +113,14 @@ pub async fn run(context: ControllerContext, settings: LoadBalancerSettings) -> 
 }
 
 impl LoadBalancerController {
+    fn on_ingress(&self, change: &ObjectChange<Ingress>) {
+        let oldest = self.oldest_ingress.lock();
+        let matters = |ingress: &Arc<Ingress>| oldest.as_ref().is_none_or(|oldest| ingress.age() <= oldest.age());
+        if change.old.iter().chain(&change.new).any(matters) {
+            self.queue.add(());
+        }
+    }
+
     /// The place of endpoints matters only with the traffic policy `Local`, and for the gateway's own Service.
     fn on_slice(&self, change: &ObjectChange<EndpointSlice>) {
         let slices = change.old.iter().chain(&change.new);
@@ -127,7 +138,7 @@ impl LoadBalancerController {
             None => Vec::new(),
         };
         let mut hosts: Vec<_> = self.nodes.list().iter().map(|node| LoadBalancerHost::new(node)).collect();
-        let ingress = self.oldest_ingress();
+        let ingress = self.find_oldest_ingress();
         gateway_ports::add_to(&mut hosts, &self.slices.get(gateway_ports::SERVICE), ingress.is_some());
         let places = |service: &Service| self.places(service);
         let plan = plan::plan(self.services.list(), gateways, ingress.as_deref(), &hosts, &self.settings, places);
@@ -139,10 +150,13 @@ impl LoadBalancerController {
         Ok(self.reported.lock().values().min().map(|due| due.saturating_duration_since(Instant::now())))
     }
 
-    fn oldest_ingress(&self) -> Option<Arc<Ingress>> {
+    fn find_oldest_ingress(&self) -> Option<Arc<Ingress>> {
         let class = self.settings.ingress_class?;
+        // A change that the list misses waits for this lock, and is compared with the result.
+        let mut oldest = self.oldest_ingress.lock();
         let served = self.ingresses.list().into_iter().filter(|ingress| ingress.is_served(class));
-        served.min_by(|a, b| a.status.age(&a.metadata).cmp(&b.status.age(&b.metadata)))
+        *oldest = served.min_by(|a, b| a.age().cmp(&b.age()));
+        oldest.clone()
     }
 
     /// The nodes with a ready endpoint of the Service.

@@ -72,9 +72,7 @@ pub fn plan(
     let mut assignments = Vec::new();
     let mut ingress_obstacle = None;
     for service in services {
-        if let Some(older) =
-            ingress.take_if(|ingress| ingress.status.age(&ingress.metadata) < service.status.age(&service.metadata))
-        {
+        if let Some(older) = ingress.take_if(|ingress| ingress.age() < service.status.age(&service.metadata)) {
             ingress_obstacle = ports.take_for_ingress(older, hosts);
         }
         if is_pooled(&service, settings) {

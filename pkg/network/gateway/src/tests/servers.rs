@@ -119,7 +119,10 @@ impl Gateway {
         let routes = || {
             let mut port = PortRoutes::default();
             let traefik = TraefikRouters::new(Vec::new());
-            port.ingresses.add(&[""], NamespaceRoutes { table: table.clone(), traefik, app_roots: Arc::default() });
+            port.ingresses.add(
+                &["".to_owned()],
+                &Arc::new(NamespaceRoutes { table: table.clone(), traefik, app_roots: Arc::default() }),
+            );
             port
         };
         let sites = [self.http, self.https].map(|address| (ListenerAddress::shared(address.port()), routes())).into();

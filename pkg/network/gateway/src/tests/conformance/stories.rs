@@ -43,6 +43,11 @@ async fn the_owner_of_a_host_gets_its_certificate_and_the_status_judges_it() {
 }
 
 #[tokio::test]
+async fn a_change_reaches_the_namespaces_that_depend_on_it() {
+    play(include_str!("stories/changes.txt")).await;
+}
+
+#[tokio::test]
 async fn a_reference_passes_no_indirect_protection() {
     play(include_str!("stories/destinations.txt")).await;
 }
