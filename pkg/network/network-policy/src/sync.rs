@@ -1,7 +1,6 @@
 //! The loop: applies changes of policies, namespaces and pods to the rules of this node.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use tokio::time::Instant;
 use crate::cluster_policy::{ClusterNetworkPolicy, ClusterPolicy};
 use crate::follow::{ClusterPolicies, FollowedInformer, PeerWatches, WatchEvent};
 use crate::policy::Policy;
-use crate::saved::{self, SavedPolicies};
+use crate::saved::{self, CurrentPolicies, PolicyFile, SavedPolicies};
 use crate::state::EnforcerState;
 use crate::takeover::Knowledge;
 use crate::types::{NetworkPolicy, Pod};
@@ -106,7 +105,7 @@ struct Enforcer {
     has_earlier_rules: bool,
     /// Pods from the file. Those that the API server does not list are gone.
     restored: BTreeSet<String>,
-    file: PathBuf,
+    file: PolicyFile,
     must_save: bool,
     save_interval: Duration,
     saved_at: Option<Instant>,
@@ -115,7 +114,7 @@ struct Enforcer {
 impl Enforcer {
     fn new(config: &Config) -> Self {
         let mut state = EnforcerState::new(&config.families, &config.node_name, &config.dns);
-        let SavedPolicies { policies, cluster_policies, namespaces, pods, absent_controllers } =
+        let SavedPolicies { policies, cluster_policies, namespaces, pods, absent_controllers, .. } =
             saved::read(&config.file);
         state.set_absent_controllers(absent_controllers);
         policies.iter().for_each(|policy| set_policy(&mut state, policy));
@@ -126,7 +125,7 @@ impl Enforcer {
             state.set_listed(&pod.metadata.uid.clone(), Some(Arc::new(pod)));
         }
         let gate = config.gate.clone();
-        let file = config.file.clone();
+        let file = PolicyFile::new(config.file.clone());
         let mut enforcer = Self {
             state,
             fault: config.fault.clone(),
@@ -160,6 +159,7 @@ impl Enforcer {
     fn change_policy(&mut self, change: &ObjectChange<NetworkPolicy>, store: &Store<NetworkPolicy>) {
         self.must_save = true;
         self.save_interval = SAVE_POLICY_INTERVAL;
+        self.file.changed_policies.insert(change.key.clone());
         match store.get_key(&change.key) {
             Some(policy) => set_policy(&mut self.state, &policy),
             None => self.state.set_policy(&change.key.namespace, &change.key.name, None),
@@ -186,6 +186,7 @@ impl Enforcer {
         let namespaces = peers.namespaces.informer.store();
         match event {
             WatchEvent::Peers => {
+                self.file.start_over();
                 for namespace in namespaces.list() {
                     self.state.set_namespace(&namespace.metadata.name, Some(namespace.metadata.labels.clone()));
                 }
@@ -223,6 +224,7 @@ impl Enforcer {
                 self.state.set_absent_controllers(AbsentController::find(&peers.classes.informer.store().list()));
             }
             WatchEvent::Namespace(change) => {
+                self.file.changed_namespaces.insert(change.key.clone());
                 let labels = namespaces.get_key(&change.key).map(|namespace| namespace.metadata.labels.clone());
                 self.state.set_namespace(&change.key.name, labels);
             }
@@ -280,17 +282,19 @@ impl Enforcer {
         self.save_interval = SAVE_INTERVAL;
         let peer_uids = self.state.peers();
         let is_peer = |pod: &Arc<Pod>| peer_uids.contains(pod.metadata.uid.as_str());
-        let saved = SavedPolicies {
-            policies: saved::copies(&policies.informer.store().list()),
+        let current = CurrentPolicies {
+            policies: policies.informer.store(),
             cluster_policies: self.cluster_policies.clone(),
             absent_controllers: self.state.absent_controllers().to_vec(),
-            namespaces: peers.map(|p| saved::copies(&p.namespaces.informer.store().list())).unwrap_or_default(),
-            pods: peers.map(|p| p.all_pods().filter(is_peer).map(|p| Pod::clone(&p)).collect()).unwrap_or_default(),
+            namespaces: peers.map(|p| p.namespaces.informer.store()),
+            pods: peers.map(|p| p.all_pods().filter(is_peer).collect()).unwrap_or_default(),
         };
-        match saved::write(&self.file, &saved).await {
+        match self.file.write(current).await {
             Ok(()) => self.must_save = false,
-            Err(_) if !client::should_log(&self.file) => {}
-            Err(error) => tracing::warn!(%error, file = %self.file.display(), "cannot save the network policies"),
+            Err(_) if !client::should_log(self.file.path()) => {}
+            Err(error) => {
+                tracing::warn!(%error, file = %self.file.path().display(), "cannot save the network policies")
+            }
         }
         let now = Instant::now();
         self.saved_at = Some(now);
