@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::{Args, Parser, Subcommand};
 use families::PerFamily;
 use ipnet::IpNet;
@@ -358,7 +359,8 @@ pub struct CommonOptions {
     pub config: Option<PathBuf>,
     /// Directory for all state
     #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
-    #[arg(add = MACHINE)]
+    // containerd and the runtime resolve relative paths from other directories.
+    #[arg(add = MACHINE, value_parser = PathBufValueParser::new().try_map(std::path::absolute))]
     pub data_dir: PathBuf,
     /// Log level (info, debug) or filter, such as info,kubelet=debug
     #[arg(long, value_name = "FILTER", env = "CORACLE_LOG_LEVEL", default_value = "info", add = MACHINE)]
@@ -496,6 +498,13 @@ mod tests {
 
         backup::rehearsal::mark(data.path()).unwrap();
         assert_eq!(options.with_implied().acme.acme_email, None);
+    }
+
+    #[test]
+    fn a_relative_data_directory_becomes_absolute() {
+        let command = <ServerOptions as clap::Args>::augment_args(clap::Command::new("server"));
+        let matches = command.get_matches_from(["server", "--data-dir=data"]);
+        assert_eq!(matches.get_one::<PathBuf>("data_dir"), Some(&std::env::current_dir().unwrap().join("data")));
     }
 
     #[test]
