@@ -1,8 +1,8 @@
 //! The weight of a node as people use it at home. Each system gets a host with its own disk, and all run side by side.
 
 mod limit;
-mod load;
-mod machine;
+pub mod load;
+pub mod machine;
 mod meter;
 
 use std::path::PathBuf;

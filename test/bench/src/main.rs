@@ -39,6 +39,7 @@ mod subject;
 mod tools;
 mod volumes;
 mod watches;
+mod weight;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -81,6 +82,8 @@ enum Options {
     },
     /// Measure a node with forty pods, the objects of 14 projects, operators and monitoring
     Homelab(homelab::Options),
+    /// Measure a node with ten Leases, with 100 MB of Secrets, and with 2,000 namespaces
+    Weight(weight::Options),
     /// Measure a server's memory while pods come and go
     Churn(churn::Options),
     /// Measure the cost of the largest requests, and the delays of other clients meanwhile
@@ -209,6 +212,7 @@ fn main() -> ExitCode {
         | Options::Volumes { .. }
         | Options::Drain { .. }
         | Options::Homelab(_)
+        | Options::Weight(_)
         | Options::Churn(_)
         | Options::Growth(_)
         | Options::Group(_)
@@ -227,6 +231,7 @@ fn main() -> ExitCode {
         Options::Network { gateway, output } => run(|report| network::all(report, gateway), &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Homelab(options) => run_async(async |report| homelab::all(&options, report).await, &options.output),
+        Options::Weight(options) => run_async(async |report| weight::all(&options, report).await, &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),
         Options::Growth(options) => run(|report| growth::all(&options, report), &options.output),
         Options::Group(GroupOptions { quick, failovers, output }) => {

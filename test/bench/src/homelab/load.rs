@@ -45,13 +45,7 @@ pub async fn install(target: &Target, corpus: &Corpus) -> anyhow::Result<()> {
     let schedule = json!({"schedule": "* * * * *", "jobTemplate": {"spec": {"template": {"spec": job}}}});
     let mut objects = vec![("/apis/batch/v1", "cronjobs", json!({"metadata": {"name": "minutely"}, "spec": schedule}))];
     objects.extend((0..PODS).flat_map(application));
-    for number in 0..HOLDERS {
-        objects.push((
-            "/apis/coordination.k8s.io/v1",
-            "leases",
-            json!({"metadata": {"name": format!("operator-{number}")}}),
-        ));
-    }
+    add_leases(target).await?;
     for (root, plural, object) in objects {
         connection.call(Method::POST, &format!("{root}/namespaces/default/{plural}"), object.to_string()).await?;
     }
@@ -64,6 +58,15 @@ pub async fn install(target: &Target, corpus: &Corpus) -> anyhow::Result<()> {
             == PODS)
     };
     until(Duration::from_mins(10), all_are_ready).await.context("the pods do not become ready")
+}
+
+pub async fn add_leases(target: &Target) -> anyhow::Result<()> {
+    let mut connection = target.connect().await?;
+    for number in 0..HOLDERS {
+        let lease = json!({"metadata": {"name": format!("operator-{number}")}});
+        connection.call(Method::POST, LEASES, lease.to_string()).await?;
+    }
+    Ok(())
 }
 
 /// The kinds of probes have the shares that public charts have.
@@ -168,15 +171,24 @@ pub struct Clients {
 
 impl Clients {
     pub fn start(machine: &Machine) -> Self {
-        let (first_failure, longest_renewal_micros) = (Arc::<std::sync::OnceLock<_>>::default(), Arc::default());
         let kubelet = machine.target.at(&format!("{}:10250", machine.host.address));
         let scrapes = KUBELET_PATHS.map(|path| Client::Scraper(kubelet.clone(), path));
-        let holders = (0..HOLDERS).map(|number| Client::Holder(number, Arc::clone(&longest_renewal_micros)));
         let others =
             OPERATORS.map(Client::Operator).into_iter().chain([Client::Scraper(machine.target.clone(), "/metrics")]);
+        Self::start_with(machine, scrapes.into_iter().chain(others).collect())
+    }
+
+    /// Only the holders of the Leases.
+    pub fn start_holders(machine: &Machine) -> Self {
+        Self::start_with(machine, Vec::new())
+    }
+
+    fn start_with(machine: &Machine, others: Vec<Client>) -> Self {
+        let (first_failure, longest_renewal_micros) = (Arc::<std::sync::OnceLock<_>>::default(), Arc::default());
+        let holders = (0..HOLDERS).map(|number| Client::Holder(number, Arc::clone(&longest_renewal_micros)));
 
         let mut tasks = JoinSet::new();
-        for client in holders.chain(scrapes).chain(others) {
+        for client in holders.chain(others) {
             let (target, first_failure) = (machine.target.clone(), first_failure.clone());
             tasks.spawn(async move {
                 loop {

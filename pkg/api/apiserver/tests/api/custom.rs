@@ -288,6 +288,8 @@ async fn objects_are_deleted_with_their_definition() {
     api.merge(&format!("{WIDGETS}/held"), &json!({ "metadata": { "finalizers": null } })).await.expect(200);
     while events.brief().await != "DELETED widgets.example.com" {}
     assert_eq!(api.get(WIDGETS).await.code, 404);
+    let metrics = String::from_utf8(api.get("/metrics").await.bytes.to_vec()).unwrap();
+    assert_eq!(metrics.lines().find(|line| line.starts_with("apiserver_request") && line.contains("widgets")), None);
 }
 
 #[tokio::test]
