@@ -68,7 +68,8 @@ struct EventOccurrence {
 /// Records Events for one component. Cheap to clone.
 #[derive(Clone)]
 pub struct Recorder {
-    sender: mpsc::Sender<EventOccurrence>,
+    /// Boxed, because even an empty channel has room for 32.
+    sender: mpsc::Sender<Box<EventOccurrence>>,
 }
 
 /// The reporting component, for `source` or `reportingController` and `reportingInstance`.
@@ -130,7 +131,7 @@ impl Recorder {
             at: Timestamp::now(),
             annotations: Vec::new(),
         };
-        if self.sender.try_send(occurrence).is_err() {
+        if self.sender.try_send(Box::new(occurrence)).is_err() {
             tracing::debug!(reason, "dropped an Event: the queue is full");
         }
     }
@@ -153,16 +154,16 @@ pub fn reference<K: k8s_openapi::Metadata<Ty = ObjectMeta>>(object: &K) -> Objec
 async fn write_events(
     client: Client,
     reporter: EventReporter,
-    mut receiver: mpsc::Receiver<EventOccurrence>,
+    mut receiver: mpsc::Receiver<Box<EventOccurrence>>,
     shutdown: Shutdown,
 ) {
     let mut correlator = EventCorrelator::default();
     while let Some(Some(occurrence)) = shutdown.race(receiver.recv()).await {
-        write_one(&client, &reporter, &mut correlator, occurrence).await;
+        write_one(&client, &reporter, &mut correlator, *occurrence).await;
     }
     let drain = async {
         while let Ok(occurrence) = receiver.try_recv() {
-            write_one(&client, &reporter, &mut correlator, occurrence).await;
+            write_one(&client, &reporter, &mut correlator, *occurrence).await;
         }
     };
     // Sends the remaining Events if that is quick, and drops the others.

@@ -240,6 +240,10 @@ impl<T: Cached> ReflectorSink<T> for StoreFeeder {
         object.resource_version()
     }
 
+    fn trim(object: &mut T) {
+        object.forget_owners();
+    }
+
     fn replace(&mut self, objects: Vec<T>) {
         self.0.replace(objects.into_iter().map(kept).collect());
     }
@@ -257,9 +261,7 @@ impl<T: Cached> ReflectorSink<T> for StoreFeeder {
     }
 }
 
-/// Prepares an object for the cache by removing what no loop reads.
-fn kept<T: Cached>(mut object: T) -> Arc<dyn ErasedObject> {
-    object.forget_owners();
+fn kept<T: Cached>(object: T) -> Arc<dyn ErasedObject> {
     object.into_shared()
 }
 

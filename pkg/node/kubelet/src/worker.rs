@@ -186,7 +186,8 @@ impl PodWorker {
             // A pod that is deleted while it starts must not wait for the start.
             let is_first = !self.admitted;
             let begun = Instant::now();
-            let outcome = stop.run_until_cancelled(self.guarded_sync(&desired.pod).instrument(span)).await;
+            // The large futures are boxed, so that a waiting worker does not hold their memory.
+            let outcome = stop.run_until_cancelled(Box::pin(self.guarded_sync(&desired.pod)).instrument(span)).await;
             crate::metrics::pod_sync(is_first, begun.elapsed());
             match outcome {
                 None => {
@@ -206,15 +207,15 @@ impl PodWorker {
             }
             self.wait().await;
         }
-        self.terminate().await;
+        Box::pin(self.terminate()).await;
         self.ended.cancel();
         let uid = self.desired.lock().pod.uid().to_owned();
         self.kubelet.allocations.leave(&uid);
         self.kubelet.retry_resizes(&uid);
         self.kubelet.cpu_manager.wake();
-        let end = self.wait_for_end().await;
+        let end = Box::pin(self.wait_for_end()).await;
         if end == WorkerEnd::Removed {
-            self.clean_up(interrupted).await;
+            Box::pin(self.clean_up(interrupted)).await;
         }
         end
     }

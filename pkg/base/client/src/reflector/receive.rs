@@ -8,6 +8,8 @@ use crate::raw::parse;
 pub trait ReflectorSink<T>: Send {
     /// `metadata.resourceVersion` of an object.
     fn revision(object: &T) -> &str;
+    /// Drops what the sink does not keep. A list calls it for each object as that arrives.
+    fn trim(_object: &mut T) {}
     /// Replaces the whole collection. Objects that are not in `objects` no longer exist.
     fn replace(&mut self, objects: Vec<T>);
     fn upsert(&mut self, object: T);
@@ -48,7 +50,7 @@ impl<T: DeserializeOwned + Send, S: ReflectorSink<T>> UntypedSink for TypedSink<
     }
 
     fn add(&mut self, object: &str) -> serde_json::Result<()> {
-        self.listed.push(parse(object)?);
+        self.listed.push(trimmed::<T, S>(object)?);
         Ok(())
     }
 
@@ -57,14 +59,14 @@ impl<T: DeserializeOwned + Send, S: ReflectorSink<T>> UntypedSink for TypedSink<
     }
 
     fn upsert(&mut self, object: &str, revision: &mut String) -> serde_json::Result<()> {
-        let object = parse(object)?;
+        let object = trimmed::<T, S>(object)?;
         advance(revision, S::revision(&object));
         self.sink.upsert(object);
         Ok(())
     }
 
     fn delete(&mut self, object: &str, revision: &mut String) -> serde_json::Result<()> {
-        let object = parse(object)?;
+        let object = trimmed::<T, S>(object)?;
         advance(revision, S::revision(&object));
         self.sink.delete(object);
         Ok(())
@@ -73,6 +75,12 @@ impl<T: DeserializeOwned + Send, S: ReflectorSink<T>> UntypedSink for TypedSink<
     fn not_served(&mut self) {
         self.sink.not_served();
     }
+}
+
+fn trimmed<T: DeserializeOwned, S: ReflectorSink<T>>(text: &str) -> serde_json::Result<T> {
+    let mut object = parse(text)?;
+    S::trim(&mut object);
+    Ok(object)
 }
 
 pub(super) fn advance(revision: &mut String, newer: &str) {

@@ -160,7 +160,7 @@ impl PodStatusReporter {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let wanted = changes.borrow_and_update().clone();
-            if let Err(error) = in_time(self.reconcile(&wanted)).await {
+            if let Err(error) = in_time(Box::pin(self.reconcile(&wanted))).await {
                 if !matches!(&error, kube::Error::Api(status) if matches!(status.code, 404 | 409)) {
                     warn_once!((), error, pod = wanted.pod.describe(), "cannot send pod status, retrying");
                 }

@@ -254,13 +254,17 @@ impl WriterThread {
         if let Some((committed, (_, last))) = self.shared.state.lock().committed.zip(completions.entries) {
             frame.set_committed(committed.index(), last);
         }
-        if self.written_at.elapsed() > QUIET {
+        let is_quiet = self.written_at.elapsed() > QUIET;
+        if is_quiet {
             frame.compress();
             frame.pad_page(self.position.offset.unwrap_or(0), self.capacity);
         }
         *self.queue.writing.lock() = Some(Instant::now());
         let written = self.write_until_durable(frame);
         self.written_at = Instant::now();
+        if is_quiet {
+            self.buffer = Vec::new();
+        }
         *self.queue.writing.lock() = None;
         match written {
             Some(offset) => self.complete(completions, offset),
