@@ -2,15 +2,17 @@
 
 use std::collections::HashMap;
 
+use compact_str::CompactString;
+
 /// How precisely a host is named. The highest counts.
 pub type Rank = usize;
 
 /// Finds the values for a host by a few hash lookups, however many there are.
 #[derive(Debug)]
 pub struct ByHost<T> {
-    exact: HashMap<String, T>,
+    exact: HashMap<CompactString, T>,
     /// By the part after `*.`.
-    wildcards: HashMap<String, T>,
+    wildcards: HashMap<CompactString, T>,
     any: Option<T>,
     /// How many labels an asterisk stands for at most.
     labels_max: usize,
@@ -33,6 +35,11 @@ impl<T> ByHost<T> {
         Self::new(usize::MAX)
     }
 
+    /// With short wildcards, and room for so many other hosts.
+    pub fn with_capacity(hosts: usize) -> Self {
+        Self { exact: HashMap::with_capacity(hosts), ..Self::with_short_wildcards() }
+    }
+
     fn new(labels_max: usize) -> Self {
         Self { exact: HashMap::new(), wildcards: HashMap::new(), any: None, labels_max }
     }
@@ -40,10 +47,11 @@ impl<T> ByHost<T> {
     /// Returns the value for exactly this name, which may have an asterisk or be empty for all hosts. A missing one is
     /// created.
     pub fn entry(&mut self, host: &str, create: impl FnOnce() -> T) -> &mut T {
-        let host = host.to_ascii_lowercase();
+        let mut host = CompactString::from(host);
+        host.make_ascii_lowercase();
         match host.strip_prefix("*.") {
             _ if host.is_empty() => self.any.get_or_insert_with(create),
-            Some(parent) => self.wildcards.entry(parent.to_owned()).or_insert_with(create),
+            Some(parent) => self.wildcards.entry(parent.into()).or_insert_with(create),
             None => self.exact.entry(host).or_insert_with(create),
         }
     }

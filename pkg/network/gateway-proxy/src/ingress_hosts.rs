@@ -91,10 +91,14 @@ impl NamespaceRoutes {
 pub struct IngressHosts(ByHost<Vec<Arc<NamespaceRoutes>>>);
 
 impl IngressHosts {
+    pub fn with_capacity(hosts: usize) -> Self {
+        Self(ByHost::with_capacity(hosts))
+    }
+
     /// `hosts` are all that `routes` has, each once.
     pub fn add(&mut self, hosts: &[String], routes: &Arc<NamespaceRoutes>) {
         for host in hosts {
-            self.0.entry(host, Vec::new).push(routes.clone());
+            self.0.entry(host, || Vec::with_capacity(1)).push(routes.clone());
         }
     }
 

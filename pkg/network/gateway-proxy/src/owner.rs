@@ -29,6 +29,10 @@ pub type NamespaceList = Arc<str>;
 pub struct ChallengeRights(ByHost<Vec<NamespaceList>>);
 
 impl ChallengeRights {
+    pub fn with_capacity(hosts: usize) -> Self {
+        Self(ByHost::with_capacity(hosts))
+    }
+
     pub fn grant(&mut self, host: &str, namespaces: Vec<NamespaceList>) {
         self.0.entry(host, || namespaces);
     }

@@ -1,6 +1,6 @@
 //! The backends of all routes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::ObjectKey;
@@ -9,11 +9,21 @@ use gateway_proxy::rule::Rule;
 
 /// A backend with the rule of Ingresses that lead there.
 struct BackendEntry {
+    port: BackendPort,
     backend: Arc<Backend>,
     rule: Arc<Rule>,
 }
 
-type ByService = HashMap<ObjectKey, BTreeMap<BackendPort, BackendEntry>>;
+impl BackendEntry {
+    fn new(port: BackendPort, endpoints: Endpoints) -> Self {
+        let backend = Arc::new(Backend::default());
+        backend.set(endpoints);
+        Self { port, rule: Arc::new(Rule::to(backend.clone())), backend }
+    }
+}
+
+/// The entries of a Service are sorted by their ports. Most have one, for which a map would be ten times as large.
+type ByService = HashMap<ObjectKey, Vec<BackendEntry>>;
 
 /// The backends of all routes. Those that are still used stay the same when routes change.
 #[derive(Default)]
@@ -33,15 +43,14 @@ impl Backends {
     }
 
     fn known(&mut self, service: &ObjectKey, port: BackendPort, find: impl FnOnce() -> Endpoints) -> &BackendEntry {
-        let previous = self.previous.get_mut(service);
-        let ports = self.current.entry(service.clone()).or_default();
-        ports.entry(port).or_insert_with_key(|port| {
-            previous.and_then(|ports| ports.remove(port)).unwrap_or_else(|| {
-                let backend = Arc::new(Backend::default());
-                backend.set(find());
-                BackendEntry { rule: Arc::new(Rule::to(backend.clone())), backend }
-            })
-        })
+        let search = |entries: &[BackendEntry]| entries.binary_search_by(|entry| entry.port.cmp(&port));
+        let entries = self.current.entry(service.clone()).or_insert_with(|| Vec::with_capacity(1));
+        let place = search(entries).unwrap_or_else(|place| {
+            let previous = self.previous.get_mut(service).and_then(|all| Some(all.remove(search(all).ok()?)));
+            entries.insert(place, previous.unwrap_or_else(|| BackendEntry::new(port.clone(), find())));
+            place
+        });
+        &entries[place]
     }
 
     /// Returns the backend for a port. `find` returns the endpoints of a new one.
@@ -56,15 +65,15 @@ impl Backends {
 
     /// The backends of a Service.
     pub fn of(&self, service: &ObjectKey) -> impl Iterator<Item = (&BackendPort, &Arc<Backend>)> {
-        self.current.get(service).into_iter().flatten().map(|(port, known)| (port, &known.backend))
+        self.current.get(service).into_iter().flatten().map(|known| (&known.port, &known.backend))
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<Backend>> {
-        self.current.values().flatten().map(|(_, known)| &known.backend)
+        self.current.values().flatten().map(|known| &known.backend)
     }
 
-    pub fn services(&self) -> impl Iterator<Item = &ObjectKey> {
-        self.current.keys()
+    pub fn has_service(&self, service: &ObjectKey) -> bool {
+        self.current.contains_key(service)
     }
 
     pub fn len(&self) -> usize {

@@ -7,10 +7,12 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use client::ObjectKey;
+use compact_str::CompactString;
 use component_helpers::meta::DetailedMeta;
 use gateway_proxy::owner::{ChallengeRights, NamespaceList};
 use gateway_proxy::protections::SHARED_WITH;
@@ -56,8 +58,8 @@ pub fn shared_with(object: &DetailedMeta) -> Vec<NamespaceList> {
 /// The age of a claim. The namespace decides within a second.
 #[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
 struct ClaimAge {
-    created: String,
-    namespace: String,
+    created: CompactString,
+    namespace: CompactString,
 }
 
 /// What matters of all claims of one host.
@@ -86,14 +88,14 @@ impl HostClaims {
 
 #[derive(Default)]
 pub struct HostOwners {
-    claims: HashMap<String, HostClaims>,
+    claims: HashMap<CompactString, HostClaims>,
     /// Those of the hosts that nobody has claimed yet.
     holders: CertificateHolders,
 }
 
 impl HostOwners {
     pub fn new(ingresses: &[Arc<Ingress>], holders: CertificateHolders) -> Self {
-        let mut owners = Self { claims: HashMap::new(), holders };
+        let mut owners = Self { claims: HashMap::with_capacity(ingresses.len()), holders };
         for ingress in ingresses {
             let asks = CertificateUser::ingress(&ingress.metadata).asks();
             let trusted = &shared_with(&ingress.metadata);
@@ -114,9 +116,10 @@ impl HostOwners {
             return false;
         }
 
-        let age = ClaimAge { created: by.creation_timestamp.clone(), namespace: by.namespace.clone() };
-        let mut is_first = self.claims.get(host).is_none_or(|claims| age < claims.oldest);
-        let claims = self.claims.entry(host.to_owned()).or_insert_with(|| HostClaims {
+        let age = ClaimAge { created: by.creation_timestamp.as_str().into(), namespace: by.namespace.as_str().into() };
+        let entry = self.claims.entry(host.into());
+        let mut is_first = !matches!(&entry, Entry::Occupied(claims) if age >= claims.get().oldest);
+        let claims = entry.or_insert_with(|| HostClaims {
             oldest: age.clone(),
             oldest_root: None,
             holder: self.holders.remove(host),
@@ -168,7 +171,7 @@ impl HostOwners {
     /// Unless Coracle fetches the certificate, it is also the namespace that serves the path `/`. No record protects the
     /// certificates of cert-manager, so a reinstall would otherwise lock the application's own solver out.
     pub fn challenge_rights(&self, fetched_hosts: &HashSet<&str>) -> ChallengeRights {
-        let mut rights = ChallengeRights::default();
+        let mut rights = ChallengeRights::with_capacity(self.claims.len());
         for (host, claims) in &self.claims {
             let owner = claims.owner();
             let is_fetched = fetched_hosts.contains(host.as_str());

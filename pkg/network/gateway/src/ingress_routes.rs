@@ -52,7 +52,7 @@ impl IngressRoutes {
         let fresh = ServedIngresses { all: &missing, traefik_ranges: served.traefik_ranges.clone(), ..*served };
         let snippet_routes = compile_namespaces(PathRoutes::new(&fresh, sources, backends, prepared), compiled);
 
-        let mut ports = <[IngressHosts; 2]>::default();
+        let mut ports = [served.all.len(); 2].map(IngressHosts::with_capacity);
         let mut passthrough = PassthroughHosts::new();
         let mut has_address_lists = served.traefik_ranges.is_some();
         for namespace in compiled.all() {

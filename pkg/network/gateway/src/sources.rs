@@ -37,6 +37,8 @@ pub struct IngressSources {
     slices: Index<EndpointSlice>,
     /// ExternalName Services, by the Service of this cluster that they name.
     pub aliases: Index<Service>,
+    /// The Services with annotations of ingress controllers, under an empty value.
+    annotated: Index<Service>,
     pub cluster_domain: String,
     pub destinations: Arc<Destinations>,
     pub secrets: Store<Secret>,
@@ -114,6 +116,9 @@ impl IngressSources {
             services: services.store(),
             slices: by_service,
             aliases,
+            annotated: services.store().index("annotated", |service| {
+                Vec::from_iter((!service.metadata.annotations.is_empty()).then(Default::default))
+            }),
             cluster_domain,
             secrets: secrets.store(),
             traefik_config,
@@ -229,14 +234,15 @@ impl IngressSources {
         (!has_port).then(|| format!("the Service {key} has no TCP port {port}"))
     }
 
-    pub fn report_annotations(&self, key: &ObjectKey, findings: &mut PendingNotices) {
-        let Some(service) = self.services.get_key(key).filter(|it| !it.metadata.annotations.is_empty()) else { return };
-        // The Ingresses of the Service tell that they are closed.
-        let notices = ServiceSettings::read(&service).notices.into_iter().map(|notice| match notice {
-            EventNotice::Closed(why) => EventNotice::Ignored(why),
-            other => other,
-        });
-        findings.add_for("v1", "Service", &service.metadata, notices);
+    pub fn report_annotations(&self, is_backend: impl Fn(&ObjectKey) -> bool, findings: &mut PendingNotices) {
+        for service in self.annotated.get("").iter().filter(|service| is_backend(&service.metadata.key())) {
+            // The Ingresses of the Service tell that they are closed.
+            let notices = ServiceSettings::read(service).notices.into_iter().map(|notice| match notice {
+                EventNotice::Closed(why) => EventNotice::Ignored(why),
+                other => other,
+            });
+            findings.add_for("v1", "Service", &service.metadata, notices);
+        }
     }
 
     /// The ports of the nodes that lead to Services.

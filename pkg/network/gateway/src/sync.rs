@@ -191,7 +191,7 @@ impl RouteController {
     fn forget_changed_routes(&mut self, changes: &ObjectChanges) -> bool {
         let is_backend = |service: &&ObjectKey| {
             let has_alias = |sources: &IngressSources| !sources.aliases.get(&service.to_string()).is_empty();
-            self.backends.of(service).next().is_some() || self.sources.as_ref().is_some_and(has_alias)
+            self.backends.has_service(service) || self.sources.as_ref().is_some_and(has_alias)
         };
         let of_services = changes.redefined.iter().filter(is_backend).map(|service| service.namespace.as_str());
         let namespaces = Vec::from_iter(of_services.chain(changes.namespaces.iter().map(String::as_str)));
@@ -261,7 +261,7 @@ impl RouteController {
         self.backends.end();
         self.follow_host_ports(&ingresses).await;
         if let Some(sources) = &self.sources {
-            self.backends.services().for_each(|service| sources.report_annotations(service, &mut findings));
+            sources.report_annotations(|service| self.backends.has_service(service), &mut findings);
         }
         self.notices.set(findings);
         tracing::debug!(ingresses = ingresses.len(), services = self.backends.len(), "replaced the routes");

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use component_helpers::ingress_classes::AbsentController;
+use component_helpers::namespaces::Namespace;
 use families::Family;
 
 use crate::cluster_policy::ClusterPolicy;
@@ -41,7 +42,7 @@ pub struct ClusterObjects {
     pub by_address: HashMap<IpAddr, BTreeSet<String>>,
     /// The UIDs of this node's pods.
     pub local: BTreeSet<String>,
-    pub namespaces: HashMap<String, Labels>,
+    pub namespaces: HashMap<String, Arc<Namespace>>,
     pub policies: BTreeMap<(String, String), Policy>,
     /// In the order of their precedence.
     pub cluster_policies: Vec<ClusterPolicy>,
@@ -50,6 +51,10 @@ pub struct ClusterObjects {
 }
 
 impl ClusterObjects {
+    pub fn labels_of(&self, namespace: &str) -> Option<&Labels> {
+        self.namespaces.get(namespace).map(|namespace| &namespace.metadata.labels)
+    }
+
     /// This node's addresses of one family that policies select.
     pub fn isolated(&self, family: Family) -> Vec<IsolatedAddress<'_>> {
         let mut by_address: BTreeMap<IpAddr, &PodEntry> = BTreeMap::new();
@@ -68,7 +73,7 @@ impl ClusterObjects {
             let of_namespace = self.policies.range((namespace.clone(), String::new())..);
             let of_namespace = of_namespace.take_while(|((of, _), _)| of == namespace).map(|(_, policy)| policy);
             let selecting: Vec<&Policy> = of_namespace.filter(|p| p.selects(namespace, &pod.metadata.labels)).collect();
-            let labels = self.namespaces.get(namespace);
+            let labels = self.labels_of(namespace);
             let is_subject = |policy: &&ClusterPolicy| policy.subject.matches(namespace, labels, &pod.metadata.labels);
             let cluster_policies: Vec<&ClusterPolicy> = self.cluster_policies.iter().filter(is_subject).collect();
             if !selecting.is_empty() || !cluster_policies.is_empty() {
@@ -79,7 +84,7 @@ impl ClusterObjects {
     }
 
     fn names_absent_controller(&self, peer: &PeerPods) -> bool {
-        let labels = |controller| self.namespaces.get(stand_ins::namespace_of(controller));
+        let labels = |controller| self.labels_of(stand_ins::namespace_of(controller));
         self.absent_controllers.iter().any(|controller| stand_ins::is_named_by(*controller, peer, labels(*controller)))
     }
 
@@ -92,7 +97,7 @@ impl ClusterObjects {
             for (set, members) in sets {
                 match members {
                     SetMembers::Pods(peer) => {
-                        if peer.matches(namespace, self.namespaces.get(namespace), &pod.metadata.labels)
+                        if peer.matches(namespace, self.labels_of(namespace), &pod.metadata.labels)
                             || (pod.is_gateway() && self.names_absent_controller(peer))
                         {
                             elements.insert(set.clone(), address.to_string(), String::new());

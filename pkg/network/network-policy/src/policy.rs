@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use crate::limits::check_size;
-use crate::types::{IpBlock, Labels, NetworkPolicy, PolicyPeer, PolicyPort, PolicyRule, Protocol};
+use crate::types::{IpBlock, Labels, NetworkPolicy, PolicyPeer, PolicyPort, PolicyRule, Protocol, SelectorText};
 
 /// The direction of a connection, as seen from the pods of a policy.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -110,7 +110,7 @@ impl Policy {
         Ok(Self {
             namespace: namespace.clone(),
             name: policy.metadata.name.clone(),
-            pods: selector(Some(&spec.pod_selector))?,
+            pods: selector(Some(&spec.pod_selector.to_value()))?,
             ingress: restricts("Ingress").then(|| rules(&spec.ingress)).transpose()?,
             egress: restricts("Egress").then(|| rules(&spec.egress)).transpose()?,
         })
@@ -166,10 +166,13 @@ fn peer(namespace: &str, peer: &PolicyPeer) -> Result<Option<Peer>, SelectorErro
         return Ok(cidr.parse().ok().map(|cidr| Peer::Block { cidr, except }));
     }
     let namespaces = match &peer.namespace_selector {
-        Some(labels) => PeerNamespaces::Selected(selector(Some(labels))?),
+        Some(labels) => PeerNamespaces::Selected(selector(Some(&labels.to_value()))?),
         None => PeerNamespaces::One(namespace.to_owned()),
     };
-    Ok(Some(Peer::Pods(PeerPods { namespaces, pods: selector(peer.pod_selector.as_ref())? })))
+    Ok(Some(Peer::Pods(PeerPods {
+        namespaces,
+        pods: selector(peer.pod_selector.as_ref().map(SelectorText::to_value).as_ref())?,
+    })))
 }
 
 fn port(port: &PolicyPort) -> Option<Port> {

@@ -8,13 +8,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use component_helpers::ingress_classes::AbsentController;
+use component_helpers::namespaces::Namespace;
 use families::Family;
 
 use crate::cluster_policy::ClusterPolicy;
 use crate::objects::{ClusterObjects, PodEntry};
 use crate::policy::Policy;
 use crate::table::NftTable;
-use crate::types::{Labels, Pod};
+use crate::types::Pod;
 
 #[derive(Debug)]
 pub struct EnforcerState {
@@ -109,14 +110,15 @@ impl EnforcerState {
         self.tables.iter_mut().for_each(|table| table.must_compile = true);
     }
 
-    pub fn set_namespace(&mut self, name: &str, labels: Option<Labels>) {
-        if self.objects.namespaces.get(name) == labels.as_ref() {
-            return;
-        }
-        match labels {
-            Some(labels) => self.objects.namespaces.insert(name.to_owned(), labels),
+    pub fn set_namespace(&mut self, name: &str, namespace: Option<Arc<Namespace>>) {
+        let is_same = self.objects.labels_of(name) == namespace.as_ref().map(|namespace| &namespace.metadata.labels);
+        match namespace {
+            Some(namespace) => self.objects.namespaces.insert(name.to_owned(), namespace),
             None => self.objects.namespaces.remove(name),
         };
+        if is_same {
+            return;
+        }
         // Rare, so it may look at all pods.
         let is_inside =
             |known: &&PodEntry| known.pod().is_some_and(|pod| pod.metadata.namespace == name || pod.is_gateway());

@@ -118,7 +118,7 @@ impl Enforcer {
             saved::read(&config.file);
         state.set_absent_controllers(absent_controllers);
         policies.iter().for_each(|policy| set_policy(&mut state, policy));
-        namespaces.into_iter().for_each(|one| state.set_namespace(&one.metadata.name, Some(one.metadata.labels)));
+        namespaces.into_iter().for_each(|one| state.set_namespace(&one.metadata.name.clone(), Some(Arc::new(one))));
         let mut restored = BTreeSet::new();
         for pod in pods {
             restored.insert(pod.metadata.uid.clone());
@@ -188,7 +188,7 @@ impl Enforcer {
             WatchEvent::Peers => {
                 self.file.start_over();
                 for namespace in namespaces.list() {
-                    self.state.set_namespace(&namespace.metadata.name, Some(namespace.metadata.labels.clone()));
+                    self.state.set_namespace(&namespace.metadata.name, Some(namespace.clone()));
                 }
                 let mut gone = std::mem::take(&mut self.restored);
                 for pod in peers.all_pods() {
@@ -225,8 +225,7 @@ impl Enforcer {
             }
             WatchEvent::Namespace(change) => {
                 self.file.changed_namespaces.insert(change.key.clone());
-                let labels = namespaces.get_key(&change.key).map(|namespace| namespace.metadata.labels.clone());
-                self.state.set_namespace(&change.key.name, labels);
+                self.state.set_namespace(&change.key.name, namespaces.get_key(&change.key));
             }
         }
     }

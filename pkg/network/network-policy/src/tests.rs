@@ -331,7 +331,8 @@ fn change(world: &mut World, state: &mut EnforcerState, step: Step) {
         }
         Step::Namespace(name, labels) => {
             let labels: Labels = serde_json::from_value(labels).expect("labels");
-            state.set_namespace(&name, Some(labels.clone()));
+            let namespace = serde_json::from_value(json!({ "metadata": { "labels": labels } })).expect("a namespace");
+            state.set_namespace(&name, Some(Arc::new(namespace)));
             world.namespaces.insert(name, labels);
         }
         Step::Lost => state.forget_applied(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use apimachinery::json;
 use component_helpers::meta::LabelledMeta;
 use component_helpers::nodes::Node;
 use serde::{Deserialize, Serialize};
@@ -106,10 +107,34 @@ pub struct NetworkPolicy {
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicySpec {
     /// Empty or missing selects every pod of the namespace.
-    pub pod_selector: Value,
+    pub pod_selector: SelectorText,
     pub policy_types: Vec<String>,
     pub ingress: Vec<PolicyRule>,
     pub egress: Vec<PolicyRule>,
+}
+
+/// A label selector as JSON text. As a value, it would take more memory than the rest of its policy.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(from = "Value", into = "Value")]
+pub struct SelectorText(Box<str>);
+
+impl SelectorText {
+    /// `null` if the selector is missing.
+    pub fn to_value(&self) -> Value {
+        json::from_str(&self.0).unwrap_or_default()
+    }
+}
+
+impl From<Value> for SelectorText {
+    fn from(value: Value) -> Self {
+        Self(value.to_string().into())
+    }
+}
+
+impl From<SelectorText> for Value {
+    fn from(text: SelectorText) -> Self {
+        text.to_value()
+    }
 }
 
 /// A rule of either direction. No peers mean all peers, and no ports all ports.
@@ -125,8 +150,8 @@ pub struct PolicyRule {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyPeer {
-    pub pod_selector: Option<Value>,
-    pub namespace_selector: Option<Value>,
+    pub pod_selector: Option<SelectorText>,
+    pub namespace_selector: Option<SelectorText>,
     pub ip_block: Option<IpBlock>,
 }
 
