@@ -1,15 +1,15 @@
 //! Keeps the routes, endpoints, certificates and ports equal to the cluster's objects.
 
 mod certificates;
+mod gateways;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::{Handler, Informer, ObjectChange, ObjectKey, WatchScope};
 use component_helpers::ingress_classes::{AbsentController, IngressClass};
-use gateway_proxy::backend::{Backend, BackendPort};
-use gateway_proxy::certificates::{SecretCache, ServerNames};
+use gateway_proxy::certificates::SecretCache;
 use gateway_proxy::guard::SourceRanges;
 use gateway_proxy::notices::{EventNotice, NoticeRecorder, PendingNotices};
 use gateway_proxy::owner::ChallengeRights;
@@ -17,8 +17,7 @@ use gateway_proxy::ports::ListeningPorts;
 use gateway_proxy::proxy::Proxy;
 use gateway_proxy::routes::{PortRoutes, Routes};
 use gateway_proxy::site::ListenerAddress;
-use gateway_proxy::types::{Ingress, Service};
-use regex::bytes::Regex;
+use gateway_proxy::types::Ingress;
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
 
@@ -32,7 +31,7 @@ use crate::compile::sort_by_age;
 use crate::compiled_namespaces::CompiledNamespaces;
 use crate::default_certificate;
 use crate::destinations::ReferenceUse;
-use crate::gateway_api::{self, GatewayApi, GatewayApiSnapshot, GatewayPlan, GatewayPlanInputs, Patches, PortUse};
+use crate::gateway_api::{GatewayApi, GatewayApiSnapshot, Patches};
 use crate::host_aliases;
 use crate::ingress_routes::IngressRoutes;
 use crate::ingress_rules::CompiledAnnotationCache;
@@ -370,40 +369,6 @@ impl RouteController {
         self.has_address_lists = built.has_address_lists;
         routes.extend([(http, built.http), (https, built.https)]);
     }
-
-    /// Plans the Gateways beside the Ingresses, which have `sites`.
-    fn plan<'a>(
-        &mut self,
-        snapshot: &'a GatewayApiSnapshot,
-        sites: &BTreeMap<ListenerAddress, Option<ServerNames>>,
-        budget: &mut RouteBudget,
-    ) -> GatewayPlan<'a> {
-        let sources = self.sources.as_ref();
-        let addresses = self.gateway_api.addresses();
-        let of_ingresses = sites
-            .iter()
-            .map(|(site, names)| (site.port, PortUse { is_tls: Some(names.is_some()), owner: "Ingresses".to_owned() }));
-        let of_services = |at| sources.map(|sources| sources.service_ports(at)).unwrap_or_default();
-        let mut used_ports = of_services(&addresses.nodes);
-        let node_ports = of_services(&BTreeSet::new());
-        used_ports.extend(of_ingresses);
-        let certificates = &mut self.certificates;
-        let gateway_api = &self.gateway_api;
-        GatewayPlan::new(
-            snapshot,
-            GatewayPlanInputs {
-                addresses: &addresses,
-                used_ports,
-                budget,
-                node_ports: &node_ports,
-                find_certificate: &mut |key| {
-                    certificates.get(key, sources.and_then(|sources| sources.secrets.get_key(key)).as_deref())
-                },
-                find_labels: &|namespace| gateway_api.labels(namespace),
-                backends: &mut RouteBackends { sources, backends: &mut self.backends, prepared: &mut self.prepared },
-            },
-        )
-    }
 }
 
 async fn late_sources(sources: &mut Option<IngressSources>) {
@@ -424,28 +389,6 @@ fn take_too_large(
         true
     };
     ingresses.extract_if(.., is_too_large).collect()
-}
-
-/// The backends of Gateways' routes.
-struct RouteBackends<'a> {
-    sources: Option<&'a IngressSources>,
-    backends: &'a mut Backends,
-    prepared: &'a mut CompiledAnnotationCache,
-}
-
-impl gateway_api::RouteBackends for RouteBackends<'_> {
-    fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
-        self.sources?.services.get_key(key)
-    }
-
-    fn pattern(&mut self, text: &str) -> Option<Regex> {
-        self.prepared.pattern(text)
-    }
-
-    fn backend(&mut self, key: &ObjectKey, port: BackendPort) -> Arc<Backend> {
-        let find = || self.sources.map(|sources| sources.endpoints(key, &port)).unwrap_or_default();
-        self.backends.get(key, port.clone(), find)
-    }
 }
 
 /// Whether more than the gateway's own status has changed.
