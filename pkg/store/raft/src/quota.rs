@@ -107,15 +107,20 @@ impl StoreQuota {
             return Ok(());
         }
         self.refused(store);
+        let allowed = match self.ends_at.load(Ordering::Relaxed) {
+            0 => weight_max.saturating_sub(transaction.len() as u64),
+            ends_at => ends_at,
+        };
         let (cause, remedy) = match self.is_limited_by_memory(store) {
             true => ("for the memory of the smallest server", "give the servers more memory"),
-            false => ("--store-quota", "start the servers with a larger quota"),
+            false => ("--store-quota", "raise store-quota with `coracle settings set`"),
         };
         Err(format!(
-            "etcdserver: mvcc: database space exceeded: the store holds {} bytes of at most {} ({cause}): delete what is \
-             not needed, which still works, or {remedy}",
+            "etcdserver: mvcc: database space exceeded: the store holds {} bytes of at most {} ({cause}), and needs \
+             {} more free bytes: delete what is not needed, which still works, or {remedy}",
             store.used_bytes(),
-            self.limit(store)
+            self.limit(store),
+            weight.saturating_sub(allowed)
         ))
     }
 

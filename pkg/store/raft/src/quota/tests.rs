@@ -108,7 +108,9 @@ fn the_alarm_ends_by_itself_when_there_is_space_to_spare() {
     store.apply(&one(delete("/k/1")), Instant::now());
     store.apply(&one(delete("/k/2")), Instant::now());
     assert!(quota.alarm(&store), "not after the first deleted object");
-    assert!(quota.admit(&store, &creation).is_err());
+    let refusal = quota.admit(&store, &creation).unwrap_err();
+    let missing = store.used_bytes() - quota.ends_at.load(Ordering::Relaxed);
+    assert!(missing > 40_000 && refusal.contains(&format!("needs {missing} more free bytes")), "{refusal}");
     for number in 3..12 {
         store.apply(&one(delete(&format!("/k/{number}"))), Instant::now());
     }
