@@ -48,7 +48,8 @@ pub(crate) fn adapt_flag(flag: Arg) -> Arg {
 
 #[derive(Clone, Debug, Args)]
 pub struct RecoverOptions {
-    /// Namespace of the application. Without one, bring back this namespace while the cluster keeps running
+    /// Namespace of the application. If you name no application, the whole namespace comes back while the
+    /// cluster keeps running
     #[arg(long, short = 'n', value_name = "NAME", value_parser = parse_namespace)]
     pub namespace: Option<String>,
     /// Take this row of a list: a backup or a change of an application, a version of a PVC, or one of two clusters in the
