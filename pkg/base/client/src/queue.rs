@@ -17,7 +17,7 @@ use crate::metrics;
 /// The delay after a key's first failure. It doubles with each further failure, up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(1000);
-/// How many keys an empty queue keeps room for. At a start, it has had those of all objects.
+/// How many keys an empty queue keeps room for. Without this limit, it would keep room for all objects of the first list.
 pub(crate) const IDLE_CAPACITY: usize = 28;
 
 struct QueueState<K> {

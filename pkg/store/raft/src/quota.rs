@@ -18,15 +18,15 @@ use tokio::sync::Notify;
 const RESERVE: u64 = 16;
 /// How much larger than the old version a new one may be and still count as a small addition.
 const SMALL_BYTES: usize = 4 << 10;
-/// What each object takes off a member's capacity besides its size, for its copies in the caches of the loops. With this,
-/// small Deployments, Services and Ingresses fill about 85 % of the memory that a full store may have.
+/// What each object takes off a member's capacity besides its size, for its copies in the caches of the loops. The value
+/// comes from the memory of 1,500 small Deployments with their Services and Ingresses.
 const OBJECT_BYTES: u64 = 3 << 10;
 const WARNING_PERCENT: u64 = 80;
 
 /// The limit, and whether it was reached.
 #[derive(Debug, Default)]
 pub(crate) struct StoreQuota {
-    /// None if configured as 0, which turns the limit of memory off too.
+    /// The setting `store-quota`. With 0, neither it nor the memory limits the state.
     configured: u64,
     /// What fits into this member's memory; 0 if that is unknown.
     own_capacity: u64,
