@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs Coracle as a service of systemd or OpenRC, and starts it. Run a newer one to upgrade; pods keep running.
+# Installs Coracle as a service of systemd or OpenRC, with the manual, and starts it. Run a newer one to upgrade; pods keep running.
 # Beside the binary coracle, it installs that unpacked archive. Elsewhere, it downloads one and verifies its checksum.
 # Missing programs, such as containerd, come from the full archive, or else from the machine's package manager.
 #
@@ -21,7 +21,7 @@
 #   INSTALL_CORACLE_FROM          install this unpacked archive, such as an older one
 #   DESTDIR                       copy all files below this directory and start nothing, for packages and images
 # For a download:
-#   INSTALL_CORACLE_VERSION       such as 0.5.0 (default: that of this script)
+#   INSTALL_CORACLE_VERSION       such as 0.6.0 (default: that of this script)
 #   INSTALL_CORACLE_URL           address of the releases, which has the files in download/vVERSION
 #   INSTALL_CORACLE_EXEC          role and flags, before the arguments
 #   K3S_* and INSTALL_K3S_*       the usual ones of k3s, such as K3S_URL, K3S_TOKEN and INSTALL_K3S_EXEC

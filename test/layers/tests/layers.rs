@@ -11,7 +11,6 @@ const LAYERS: &[(u8, &[&str])] = &[
     (
         0,
         &[
-            "admin-api",
             "apimachinery",
             "component-base",
             "families",
@@ -39,13 +38,13 @@ const LAYERS: &[(u8, &[&str])] = &[
             "failover",
             "pod-rules",
             "cluster-settings",
-            "tunnel",
+            "admin-api",
         ],
     ),
     (2, &["apis", "storage", "auth", "admission", "device-allocation", "volume-binding", "component-helpers"]),
     (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
     (2, &["scheduler-config"]),
-    (2, &["drain", "node-conditions"]),
+    (2, &["drain", "node-conditions", "tunnel"]),
     (3, &["acme", "built-in-pods", "reachability", "volume-api", "workload-needs"]),
     (4, &["gateway-proxy", "volume-copy", "volume-plan"]),
     (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),

@@ -175,3 +175,16 @@ fn dates_and_commits_are_told_from_words() {
         assert!(!is_date(word) && !is_commit(word), "{word}");
     }
 }
+
+/// A bare path leads nowhere on an installed machine.
+#[test]
+fn messages_name_existing_pages_through_manual_page() {
+    let mut grep = std::process::Command::new("grep");
+    grep.args(["-rnE", r"docs/[a-z0-9/-]+\.md", "--include=*.rs", "--exclude=manual.rs", "--exclude=*tests.rs", "pkg"]);
+    let found = String::from_utf8(grep.current_dir(root()).output().expect("grep starts").stdout).expect("text");
+    let page_in = |line: &str| Some(root().join(line.split_once("ManualPage(\"")?.1.split('"').next()?));
+    // The exceptions are comments, and a test that reads its page.
+    let messages = found.lines().filter(|line| !line.contains("//") && !line.contains("features.md"));
+    let (right, wrong): (Vec<_>, Vec<_>) = messages.partition(|line| page_in(line).is_some_and(|page| page.is_file()));
+    assert!(!right.is_empty() && wrong.is_empty(), "use ManualPage, with a page that exists: {wrong:#?}");
+}

@@ -21,7 +21,7 @@ Agents get IP ranges, DNS and pod network settings from the servers. Every flag 
 /etc/coracle/config.yaml.";
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = format!("{AGENT_HELP}\n\n{}", crate::k3s::HELP))]
+#[command(after_help = format!("{AGENT_HELP}\n\n{}", crate::k3s::help()))]
 pub struct AgentOptions {
     #[command(flatten)]
     pub common: CommonOptions,

@@ -202,7 +202,7 @@ pub enum Command {
 }
 
 #[derive(Clone, Debug, Args)]
-#[command(args_conflicts_with_subcommands = true, after_help = k3s::HELP)]
+#[command(args_conflicts_with_subcommands = true, after_help = k3s::help())]
 pub struct ServerOptions {
     #[command(flatten)]
     given: given_flags::GivenFlags,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use cni::program::answer;
 use component_base::cleanup::{Unmount, remove_tree, unmount_below};
-use component_base::{durable, mountinfo, programs};
+use component_base::{durable, manual, mountinfo, programs};
 use host::k3s_directory::K3S_FILES;
 
 use crate::directories::{NodeDirectories, mounts_inside, resolved};
@@ -233,7 +233,9 @@ fn remove_programs(bin_dir: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    let bundle = programs::bundle_beside(&resolved(bin_dir)?);
+    let real_bin_dir = resolved(bin_dir)?;
+    crate::manual::remove(&manual::beside(&real_bin_dir))?;
+    let bundle = programs::bundle_beside(&real_bin_dir);
     if bundle::is_bundle(&bundle) {
         for part in bundle::PARTS {
             remove_tree(&bundle.join(part)).with_context(|| bundle.display().to_string())?;

@@ -2,14 +2,13 @@
 
 use std::net::SocketAddr;
 
+use component_base::manual::ManualPage;
+
 use crate::servers::ServerList;
 use crate::store::{StoreReport, StoreStatistics};
 
 pub const NEW_ADDRESSES: &str =
     "If servers have new addresses, run `coracle reconnect ADDRESS...` with them on this server.";
-/// It names no command, because a reset beside a working quorum would split the cluster.
-pub const LOST_QUORUM: &str =
-    "Only if you have seen that they are lost for good, follow \"Recover from a lost quorum\" in docs/recovery.md.";
 /// These commands write to the cluster, so they need a leader.
 pub const LOST_MACHINE: &str = "If it is gone for good, run `coracle machine remove NAME`, which deletes no data. Once it is \
     off, `coracle recover --machine-is-off` starts the pods of its local volumes elsewhere, from their copies or backups; it \
@@ -20,9 +19,21 @@ pub const REJOIN_LOSS: &str = "That loses nothing: it copies the store and the k
 pub(crate) const START: &str =
     "Start that machine, or run `systemctl restart coracle` on it; `coracle status` there says why it has stopped.";
 pub(crate) const READ_LOG: &str = "If this lasts, read the log on NAME: `journalctl --unit=coracle --lines=50`.";
-pub(crate) const BACKUP: &str = "Remove the cause, then run `coracle backup now`. See docs/backup.md.";
-pub(crate) const STORE_DETAILS: &str =
-    "`coracle store status` has the details. See \"Health of the store\" in docs/reference/backup.md.";
+
+/// It names no command, because a reset beside a working quorum would split the cluster.
+pub fn of_lost_quorum() -> String {
+    let page = ManualPage("docs/recovery.md");
+    format!("Only if you have seen that they are lost for good, follow \"Recover from a lost quorum\" in {page}.")
+}
+
+pub(crate) fn of_failed_backup() -> String {
+    format!("Remove the cause, then run `coracle backup now`. See {}.", ManualPage("docs/backup.md"))
+}
+
+pub(crate) fn of_store_warning() -> String {
+    let page = ManualPage("docs/reference/backup.md");
+    format!("`coracle store status` has the details. See \"Health of the store\" in {page}.")
+}
 
 /// `may_reset` says that no quorum can exist beyond this server's reach, and that its own store is sound.
 pub(crate) fn without_leader(may_reset: bool) -> String {
@@ -32,7 +43,8 @@ pub(crate) fn without_leader(may_reset: bool) -> String {
             .to_owned()
     } else {
         format!(
-            "Start or repair the servers that are not ready; `coracle status` on each says what it needs. {LOST_QUORUM}"
+            "Start or repair the servers that are not ready; `coracle status` on each says what it needs. {}",
+            of_lost_quorum()
         )
     }
 }

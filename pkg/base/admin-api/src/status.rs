@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use component_base::manual::ManualPage;
 use serde::{Serialize, Serializer};
 
 use crate::problem::{CUT_OFF, Problem, area, failures};
@@ -67,7 +68,7 @@ fn server_problem(reason: &str, server: &str, message: String, remedy: &str) -> 
 }
 
 fn backup_problem(server: &str, message: String) -> Problem {
-    Problem::new(area::BACKUPS, "BackupFailing", server, message, remedies::BACKUP).failing_status()
+    Problem::new(area::BACKUPS, "BackupFailing", server, message, &remedies::of_failed_backup()).failing_status()
 }
 
 /// Servers send their warnings as plain texts, and all but one are about backups.
@@ -169,7 +170,7 @@ fn with_store_warnings(mut of_servers: Vec<Problem>, group: &ServerList, store: 
             }
             None => match of_servers.iter().find(|problem| is_about_state(problem, store)) {
                 Some(same) => Problem { message: warning.clone(), ..same.clone() },
-                None => server_problem("StoreFailing", "", warning.clone(), remedies::STORE_DETAILS),
+                None => server_problem("StoreFailing", "", warning.clone(), &remedies::of_store_warning()),
             },
         };
         problems.push(problem);
@@ -272,7 +273,9 @@ impl fmt::Display for ClusterStatus {
         let voters = self.servers.iter().filter(|server| server.votes()).count();
         if voters > 0 && voters % 2 == 0 {
             let advice = match voters {
-                2 => "Add a third, or give one `non-voting: true`: see docs/two-machines.md.",
+                2 => {
+                    &format!("Add a third, or give one `non-voting: true`: see {}.", ManualPage("docs/two-machines.md"))
+                }
                 _ => "An odd number is better.",
             };
             writeln!(f, "{voters} servers vote: that is no safer than {}. {advice}", voters - 1)?;

@@ -12,6 +12,7 @@ pub mod http;
 pub mod lasting;
 mod listener;
 pub mod logging;
+pub mod manual;
 pub mod metrics;
 pub mod mountinfo;
 pub mod programs;

@@ -1,7 +1,7 @@
 //! What root learns on a server whose API gives no answer.
 
 use admin_api::problem::{Problem, area};
-use admin_api::remedies::{BROKEN_DISK, LOST_QUORUM, REJOIN_LOSS};
+use admin_api::remedies::{BROKEN_DISK, REJOIN_LOSS, of_lost_quorum};
 use admin_api::service::ServiceManager;
 use admin_api::status::ServerStatus;
 
@@ -42,7 +42,7 @@ impl OtherServers {
             }
             Self::NotReady(url) => format!(
                 "Leave the data as it is: the other servers do not answer, or have no leader. Run `coracle status` on one of \
-                 them, and follow its remedy. Once they work, run `coracle machine rejoin --server {url}` here. {LOST_QUORUM}"
+                 them, and follow its remedy. Once they work, run `coracle machine rejoin --server {url}` here. {}", of_lost_quorum()
             ),
             Self::None => "Run `coracle recover --to latest`, or with a bucket `coracle recover --to latest --recovery-key FILE` \
                 with your recovery file. It takes the newest backup, so later changes of objects are lost; the data of PVCs \

@@ -4,7 +4,7 @@
 //! the cluster.
 
 use admin_api::problem::{CUT_OFF, Problem, area};
-use admin_api::remedies::{LOST_QUORUM, NEW_ADDRESSES};
+use admin_api::remedies::{NEW_ADDRESSES, of_lost_quorum};
 use admin_api::servers::{LinkFault, ServerList, ServerMember};
 
 const NO_LEADER: &str = "NoLeader";
@@ -77,7 +77,8 @@ fn show_both_readings(problems: &mut Vec<Problem>, own: &str, unseen: &[&str]) {
         problem.remedy = format!(
             "Run `coracle status` on {others}. If that shows a leader, repair the network of {own}; \
              `nft list ruleset && ip route && ip neigh` there shows its firewall and its routes. If the others are down, \
-             start them. {NEW_ADDRESSES} {LOST_QUORUM}"
+             start them. {NEW_ADDRESSES} {}",
+            of_lost_quorum()
         );
     }
 }

@@ -2,10 +2,13 @@
 
 use admin_api::problem::{Problem, area};
 use client::ObjectKey;
+use component_base::manual::ManualPage;
 use volume_plan::{ClusterFacts, survey};
 
 use crate::outage::first_command;
 use crate::request::CheckError;
+
+const PAGE: ManualPage = ManualPage("docs/reference/volumes.md");
 
 /// Takes the result of a [`survey`].
 pub fn judge(found: kube::Result<(ClusterFacts, Vec<String>)>) -> (ClusterFacts, Vec<Problem>) {
@@ -25,9 +28,11 @@ pub fn judge(found: kube::Result<(ClusterFacts, Vec<String>)>) -> (ClusterFacts,
     }
     let observed: Vec<_> = facts.volumes.iter().map(|volume| survey::observed(&facts, volume)).collect();
     for (node, message) in survey::nodes_that_went_back(&observed) {
-        let remedy = "Run `coracle recover` on a server; it shows which writes each PVC would lose, and asks first. Keeping \
-            the older data loses the writes since then. See docs/reference/volumes.md.";
-        problems.push(Problem::new(area::VOLUMES, "VolumeAtRisk", node, message, remedy).failing_status());
+        let remedy = format!(
+            "Run `coracle recover` on a server; it shows which writes each PVC would lose, and asks first. Keeping \
+            the older data loses the writes since then. See {PAGE}."
+        );
+        problems.push(Problem::new(area::VOLUMES, "VolumeAtRisk", node, message, &remedy).failing_status());
     }
     for volume in observed.iter().filter(|volume| !survey::has_gone_back(volume)) {
         let claim = &volume.claim;
@@ -51,8 +56,5 @@ fn remedy_for(claim: &ObjectKey, message: &str) -> String {
         None if message.contains(" backup") => "Remove the cause, then run `coracle backup now`.",
         None => "Repair the node or the disk at fault; the next copy follows by itself.",
     };
-    format!(
-        "{step} `coracle kubectl describe pvc -n {} {}` has the details. See docs/reference/volumes.md.",
-        claim.namespace, claim.name
-    )
+    format!("{step} `coracle kubectl describe pvc -n {} {}` has the details. See {PAGE}.", claim.namespace, claim.name)
 }

@@ -4,11 +4,12 @@
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
+use component_base::manual::ManualPage;
 use serde_json::{Value, json};
 
 use crate::cluster::describe;
 use crate::inventory::Inventory;
-use crate::problems::{ImportProblem, REAL_TRAEFIK};
+use crate::problems::{ADD_ONS_PAGE, ImportProblem, real_traefik};
 use crate::selection::{ObjectSelection, SYSTEM};
 use crate::volumes::{has_labels, pod_labels};
 
@@ -51,7 +52,7 @@ pub fn find(old: &Inventory, selection: &ObjectSelection<'_>, imported: &[&Value
 
         if selects_dns(object) && !imported.iter().any(|workload| selects(object, workload)) {
             let problem = "it selects the pods of CoreDNS, and Coracle's DNS has no pods";
-            let remedy = "install CoreDNS as docs/reference/add-ons.md shows, or use the Service kube-dns";
+            let remedy = format!("install CoreDNS as {ADD_ONS_PAGE} shows, or use the Service kube-dns");
             let path = format!("/apis/apps/v1/namespaces/{SYSTEM}/deployments/coredns");
             needs.push(UnmetNeed { path, problem: ImportProblem::of(object, problem, remedy) });
         }
@@ -62,9 +63,11 @@ pub fn find(old: &Inventory, selection: &ObjectSelection<'_>, imported: &[&Value
 fn remedy(target: &Value) -> String {
     match target.kind() {
         _ if target.is_deleting() => "that object is being deleted; create it again, or name another".to_owned(),
-        "GatewayClass" | "Gateway" => format!("use a Gateway of the class coracle, or {REAL_TRAEFIK}"),
-        "RuntimeClass" => "give the new nodes that runtime and its class, as docs/reference/nodes.md shows".to_owned(),
-        _ if target.name().contains("traefik") => format!("change it to use Coracle's gateway, or {REAL_TRAEFIK}"),
+        "GatewayClass" | "Gateway" => format!("use a Gateway of the class coracle, or {}", real_traefik()),
+        "RuntimeClass" => {
+            format!("give the new nodes that runtime and its class, as {} shows", ManualPage("docs/reference/nodes.md"))
+        }
+        _ if target.name().contains("traefik") => format!("change it to use Coracle's gateway, or {}", real_traefik()),
         _ => "create that object in the new cluster, or change this one".to_owned(),
     }
 }

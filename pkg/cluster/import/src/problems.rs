@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::{items, text};
+use component_base::manual::ManualPage;
 use serde_json::Value;
 use workload_needs::{NodeConstraint, PodVolume, pod_spec, pod_template};
 
@@ -12,7 +13,7 @@ use crate::inventory::{Inventory, group_of};
 use crate::selection::{SYSTEM, annotation};
 use crate::volumes;
 
-pub const REAL_TRAEFIK: &str = "install the real Traefik, as docs/from-k3s.md shows";
+pub const ADD_ONS_PAGE: ManualPage = ManualPage("docs/reference/add-ons.md");
 const TRAEFIK_GROUPS: [&str; 2] = ["traefik.io", "traefik.containo.us"];
 
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -28,6 +29,10 @@ impl ImportProblem {
     }
 }
 
+pub fn real_traefik() -> String {
+    format!("install the real Traefik, as {} shows", ManualPage("docs/from-k3s.md"))
+}
+
 /// `objects` are those of the users, whether the import or Git brings them.
 pub fn find(old: &Inventory, objects: &[&Value], new_nodes: &[Value]) -> Vec<ImportProblem> {
     let classes: Vec<_> = objects.iter().copied().filter(|object| object.kind() == "IngressClass").collect();
@@ -39,7 +44,7 @@ pub fn find(old: &Inventory, objects: &[&Value], new_nodes: &[Value]) -> Vec<Imp
                 problems.push(ImportProblem::of(
                     object,
                     "Coracle's gateway does not read Traefik's own kinds",
-                    REAL_TRAEFIK,
+                    real_traefik(),
                 ));
             }
             ("networking.k8s.io", "Ingress") => problems.extend(of_ingress(object, &classes)),
@@ -63,9 +68,9 @@ pub fn find(old: &Inventory, objects: &[&Value], new_nodes: &[Value]) -> Vec<Imp
 
 fn of_k3s(old: &Inventory) -> Vec<ImportProblem> {
     let plans = old.of("plans.upgrade.cattle.io").iter();
-    let mut problems: Vec<_> = plans
-        .map(|plan| ImportProblem::of(plan, "it upgrades k3s, and is left out", "upgrade as docs/upgrade.md shows"))
-        .collect();
+    let remedy = format!("upgrade as {} shows", ManualPage("docs/upgrade.md"));
+    let mut problems: Vec<_> =
+        plans.map(|plan| ImportProblem::of(plan, "it upgrades k3s, and is left out", &remedy)).collect();
     let paths = old.get("configmaps", SYSTEM, "local-path-config");
     if let Some(paths) = paths.filter(|map| !text(&map["data"]["config.json"]).contains("/var/lib/rancher/k3s/storage"))
     {
@@ -80,12 +85,13 @@ fn of_annotations(object: &Value, class: Option<&str>) -> Vec<ImportProblem> {
         apimachinery::json::from_value(&object["metadata"]["annotations"]).unwrap_or_default();
     let found = gateway::check_annotations(&annotations, class).into_iter();
     let problem = |found: gateway::AnnotationProblem| {
-        let remedy = if found.text.contains("traefik.ingress") { REAL_TRAEFIK } else { "install that controller" };
+        let remedy = if found.text.contains("traefik.ingress") { &real_traefik() } else { "install that controller" };
         let (effect, otherwise) = match found.closes_routes {
             true => (", so its routes answer 503", "remove the annotation if it protects nothing"),
             false if found.text.contains("certresolver") => {
+                let page = ManualPage("docs/https.md");
                 let remedy =
-                    "set it in the new cluster, as docs/https.md shows, or the hosts get a self-signed certificate";
+                    format!("set it in the new cluster, as {page} shows, or the hosts get a self-signed certificate");
                 return ImportProblem::of(object, found.text, remedy);
             }
             false => ("", "remove the annotation"),
@@ -131,7 +137,7 @@ fn of_helm(object: &Value, has_traefik: bool) -> Option<ImportProblem> {
         object.kind() == "HelmChartConfig" && (object.namespace(), object.name()) == (SYSTEM, "traefik");
     let problem = "the Ingress controller applies only its redirect to HTTPS and its trusted proxies";
     (is_for_gateway && !has_traefik)
-        .then(|| ImportProblem::of(object, problem, format!("for other values, {REAL_TRAEFIK}")))
+        .then(|| ImportProblem::of(object, problem, format!("for other values, {}", real_traefik())))
 }
 
 fn of_workload(workload: &Value, new_nodes: &[Value]) -> Vec<ImportProblem> {
@@ -148,7 +154,7 @@ fn of_workload(workload: &Value, new_nodes: &[Value]) -> Vec<ImportProblem> {
     for volume in PodVolume::all(pod_template(workload)) {
         let Some(path) = volume.host_path() else { continue };
         if path.contains("/k3s") {
-            add(format!("its hostPath {path} belongs to k3s"), "use Coracle's path from docs/reference/add-ons.md");
+            add(format!("its hostPath {path} belongs to k3s"), &format!("use Coracle's path from {ADD_ONS_PAGE}"));
         } else if !is_daemon && !volume.is_of_every_machine() {
             add(format!("its hostPath {path} is not copied"), "copy it yourself if the machine is another one");
         }

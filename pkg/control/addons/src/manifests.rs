@@ -12,6 +12,7 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt as _;
 use client::{Api, Client, EventType, Informers, Recorder, WatchScope, raw};
 use component_base::backoff::Backoff;
+use component_base::manual::ManualPage;
 use component_base::watcher::PathWatcher;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Namespace, ObjectReference, Secret};
@@ -70,7 +71,7 @@ fn traefik_remedy(api_version: &str, kind: &str) -> String {
         "IngressRoute" => "Write an Ingress instead, or install",
         _ => "Install",
     };
-    format!(". {instead} the real Traefik, as docs/from-k3s.md shows")
+    format!(". {instead} the real Traefik, as {} shows", ManualPage("docs/from-k3s.md"))
 }
 
 /// The last attempt at a file.

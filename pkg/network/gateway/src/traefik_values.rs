@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use apimachinery::decode::decode_yaml_documents;
 use client::{Handler, Informer, Informers, WatchScope};
+use component_base::manual::ManualPage;
 use component_helpers::crds::CustomResourceDefinition;
 use component_helpers::helm::{HelmChartConfig, TRAEFIK_CONFIG};
 use gateway_proxy::annotation_reader::ranges;
@@ -107,8 +108,9 @@ impl TraefikValues {
             text.push_str("Instead of a resolver, run `coracle settings set acme-email=you@example.com`. ");
         }
         let names = self.ignored.join(", ");
-        (!names.is_empty())
-            .then(|| format!("{text}Only the real Traefik, which docs/from-k3s.md installs, applies {names}"))
+        (!names.is_empty()).then(|| {
+            format!("{text}Only the real Traefik, which {} installs, applies {names}", ManualPage("docs/from-k3s.md"))
+        })
     }
 
     /// Values that the gateway cannot read may hold a protection.

@@ -2,6 +2,7 @@ use std::iter::successors;
 use std::time::Duration;
 
 use backup::ArchiveError;
+use component_base::manual::ManualPage;
 use jiff::Timestamp;
 
 use crate::timeline_id::TimelineId;
@@ -38,7 +39,8 @@ pub enum Error {
     Emptied(Box<EmptiedFolder>),
     #[error(
         "{location} has no snapshot, and does not list earlier versions ({why}). If the bucket has versioning or Object \
-         Lock, deleted backups may still exist behind delete markers: see docs/backup.md"
+         Lock, deleted backups may still exist behind delete markers: see {page}",
+        page = ManualPage("docs/backup.md")
     )]
     PerhapsEmptied { location: String, why: String },
     #[error("{0} has no snapshot from before that time")]

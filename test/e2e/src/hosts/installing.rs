@@ -89,6 +89,7 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
             }
             let programs: Vec<_> = fs::read_dir(&programs)?.flatten().map(|file| file.file_name()).collect();
             ensure!(programs.is_empty(), "programs: {programs:?}");
+            ensure!(!root.join("usr/local/share/doc/coracle").exists(), "the manual is there");
             let logs = host.run("ls /var/log").unwrap_or_default() + &host.run("ls /var/log/pods").unwrap_or_default();
             ensure!(!logs.contains(&uid), "its logs are there: {logs}");
             others.check(host)
@@ -159,6 +160,7 @@ fn install(host: &Host, root: &Path) -> anyhow::Result<PathBuf> {
         "usr/local/bin/coracle_755",
         "usr/local/bin/coracle-killall_755",
         "usr/local/bin/coracle-uninstall_755",
+        "usr/local/share/doc/coracle/docs/recovery.md_644",
         "etc/systemd/system/coracle-agent.service_644",
         "etc/coracle/coracle-agent.env_600",
     ] {
@@ -167,6 +169,9 @@ fn install(host: &Host, root: &Path) -> anyhow::Result<PathBuf> {
     let unit = fs::read_to_string(root.join("etc/systemd/system/coracle-agent.service"))?;
     ensure!(unit.contains("ExecStart=/usr/local/bin/coracle agent \"--node-label=a=b c\"\n"), "{unit}");
     ensure!(fs::read_to_string(root.join("etc/coracle/coracle-agent.env"))?.contains("CORACLE_TOKEN=K10secret"), "env");
+    let help = host.run(&format!("{}/usr/local/bin/coracle --help", root.display()))?;
+    let first_page = root.join("usr/local/share/doc/coracle/README.md");
+    ensure!(first_page.is_file() && help.contains(&first_page.display().to_string()), "{help}");
     let killall = unpacked.join("coracle-killall");
     let changed = fs::read(unpacked.join("README.md"))?;
     let good = fs::read(&killall)?;

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Command;
+use component_base::manual::ManualPage;
 
 /// A heading, and its commands with a summary that fits one line.
 const GROUPS: [(&str, &[(&str, &str)]); 4] = [
@@ -58,7 +59,7 @@ pub(super) fn with_overview(cli: Command) -> Command {
             let _ = writeln!(template, "  {name:12}{summary}");
         }
     }
-    cli.help_template(template + ENDING)
+    cli.help_template(format!("{template}{ENDING}\nThe manual begins with {}.", ManualPage("README.md")))
 }
 
 #[cfg(test)]

@@ -109,7 +109,7 @@ impl<'a> OldNode<'a> {
         let own_flag = |name: &str| role?.get_arguments().find(|flag| flag.get_long() == Some(name));
         let Some(row) = table::foreign(key) else {
             if config_keys::unknown(cli, key).is_some() {
-                return vec![loss(format!("Coracle has no setting {key}"), "see docs/reference/k3s-settings.md")];
+                return vec![loss(format!("Coracle has no setting {key}"), &format!("see {}", crate::k3s::PAGE))];
             }
             return Vec::from_iter(own_flag(key).zip(new).and_then(|(flag, new)| new.lack(flag, values)));
         };

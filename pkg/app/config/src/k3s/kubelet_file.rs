@@ -48,9 +48,9 @@ impl K3sTranslation {
             (None, Value::Object(inner)) => {
                 inner.iter().for_each(|(key, value)| self.field(&format!("{path}.{key}"), value, file))
             }
-            (None, _) => self
-                .problems
-                .push(format!("{source} is not supported; docs/reference/k3s-settings.md lists the fields that are")),
+            (None, _) => {
+                self.problems.push(format!("{source} is not supported; {} lists the fields that are", super::PAGE))
+            }
         }
     }
 }

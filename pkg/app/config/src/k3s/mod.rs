@@ -6,12 +6,19 @@ pub mod table;
 
 use std::path::Path;
 
+use component_base::manual::ManualPage;
+
 use self::table::{GateState, K3S, K3sFlagRow, K3sFlagRule, KUBELET};
 
+pub(crate) const PAGE: ManualPage = ManualPage("docs/reference/k3s-settings.md");
+
 /// Shown below the help of servers and agents.
-pub const HELP: &str = "\
-Settings of k3s work too, among them --kubelet-arg, --kube-apiserver-arg, --kube-controller-manager-arg, \
---kube-scheduler-arg and --kube-proxy-arg. --kubelet-config FILE reads a KubeletConfiguration. See docs/reference/k3s-settings.md.";
+pub fn help() -> String {
+    format!(
+        "Settings of k3s work too, among them --kubelet-arg, --kube-apiserver-arg, --kube-controller-manager-arg, \
+         --kube-scheduler-arg and --kube-proxy-arg. --kubelet-config FILE reads a KubeletConfiguration. See {PAGE}."
+    )
+}
 
 /// The suites that rustls offers with TLS 1.2, without `TLS_ECDHE_`. Go has two names for those with ChaCha20.
 const CIPHERS: [&str; 6] = [
@@ -129,7 +136,7 @@ impl K3sTranslation {
             }
             (Some(GateState::On), _) => "This feature is always on",
             (Some(GateState::Off), _) => "Coracle does not have this feature",
-            (None, _) => "Coracle cannot switch features; docs/reference/k3s-settings.md lists the gates that it knows",
+            (None, _) => &format!("Coracle cannot switch features; {PAGE} lists the gates that it knows"),
         };
         self.problems.push(format!("{source} {gate} is not supported. {why}"));
     }
@@ -162,9 +169,7 @@ impl K3sTranslation {
         let source = format!("{list} {name}");
         match table::find(component, name) {
             Some(row) => self.apply(row, &[value.to_owned()], &source),
-            None => self.problems.push(format!(
-                "{source} is not supported; docs/reference/k3s-settings.md lists the arguments that are"
-            )),
+            None => self.problems.push(format!("{source} is not supported; {PAGE} lists the arguments that are")),
         }
     }
 }

@@ -37,6 +37,8 @@ impl std::fmt::Display for Version {
 pub struct Archive {
     pub directory: PathBuf,
     pub version: Version,
+    /// Those that `SHA256SUMS` names.
+    pub files: Vec<String>,
 }
 
 impl Archive {
@@ -48,8 +50,9 @@ impl Archive {
             "{} is missing: run install.sh from the unpacked release archive",
             program.display()
         );
+        let mut files = Vec::new();
         if directory.join("SHA256SUMS").exists() {
-            verify(&directory).with_context(|| {
+            files = verify(&directory).with_context(|| {
                 format!(
                     "the files in {} do not match the release (SHA256SUMS), so unpack the archive again",
                     directory.display()
@@ -58,7 +61,7 @@ impl Archive {
         }
 
         let version = Version::of(&program).with_context(|| format!("{} does not run here", program.display()))?;
-        Ok(Self { directory, version })
+        Ok(Self { directory, version, files })
     }
 
     pub fn program(&self) -> PathBuf {
@@ -76,10 +79,12 @@ impl Archive {
     }
 }
 
-fn verify(directory: &Path) -> anyhow::Result<()> {
+/// Returns the names of the files.
+fn verify(directory: &Path) -> anyhow::Result<Vec<String>> {
     let sums = fs::read_to_string(directory.join("SHA256SUMS"))?;
     ensure!(!sums.is_empty(), "it is empty");
 
+    let mut names = Vec::new();
     for line in sums.lines() {
         let (expected, name) = line.split_once("  ").context("a line has no checksum")?;
         let mut hash = Sha256::new();
@@ -87,8 +92,9 @@ fn verify(directory: &Path) -> anyhow::Result<()> {
             .and_then(|mut file| std::io::copy(&mut file, &mut hash))
             .context(name.to_owned())?;
         ensure!(format!("{:x}", hash.finalize()) == expected, "{name} differs");
+        names.push(name.to_owned());
     }
-    Ok(())
+    Ok(names)
 }
 
 #[cfg(test)]

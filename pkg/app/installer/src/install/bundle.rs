@@ -89,11 +89,7 @@ pub(super) fn install(installation: &Installation, chosen: &[&str]) -> anyhow::R
         return Ok(());
     }
 
-    // The program finds them from its own path, which has no links.
-    let bin_dir = match installation.root {
-        Some(_) => installation.bin_dir.clone(),
-        None => crate::directories::resolved(&installation.bin_dir)?,
-    };
+    let bin_dir = installation.real_bin_dir()?;
     let (source, target) = (installation.archive.directory.join(DIRECTORY), programs::bundle_beside(&bin_dir));
     let place = padded(target.as_os_str().as_bytes())?;
     say(&format!("installing {} in {}", chosen.join(", "), target.display()));

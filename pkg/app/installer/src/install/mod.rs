@@ -14,7 +14,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use component_base::{durable, programs};
+use component_base::{durable, manual, programs};
 
 use self::archive::{Archive, Version};
 use self::bundle::{Demand, Found};
@@ -221,13 +221,33 @@ impl Installation {
         for name in PROGRAMS {
             self.put(&self.bin_dir.join(name), 0o755, &self.archive.read(name)?)?;
         }
+
+        // The service works without it, and a machine may allow writes only to the directory of the programs.
+        if let Err(error) = self.put_manual() {
+            warn(&format!("the manual is not installed: {error:#}"));
+        }
         Ok(())
+    }
+
+    /// The program finds its other files from its own path, which has no links.
+    fn real_bin_dir(&self) -> anyhow::Result<PathBuf> {
+        match self.root {
+            Some(_) => Ok(self.bin_dir.clone()),
+            None => crate::directories::resolved(&self.bin_dir),
+        }
+    }
+
+    fn put_manual(&self) -> anyhow::Result<()> {
+        let target = manual::beside(&self.real_bin_dir()?);
+        crate::manual::install(&self.archive.directory, &self.archive.files, &below(self.root.as_deref(), &target))
     }
 
     fn service_text(&self, definition: &ServiceDefinition) -> anyhow::Result<String> {
         Ok(match self.service.manager {
             ServiceManager::Systemd => {
                 let template = String::from_utf8(self.archive.read(self.service.unit())?)?;
+                let place = |bin_dir: &Path| manual::beside(bin_dir).display().to_string();
+                let template = template.replace(&place(BIN_DIRS[0].as_ref()), &place(&self.real_bin_dir()?));
                 definition.as_unit(&template, &self.program(), self.service.role)
             }
             ServiceManager::OpenRc => definition.as_openrc_script(&self.program(), self.service.role),
