@@ -126,6 +126,10 @@ Without it, on Debian 12:
     sudo dpkg --add-architecture arm64 && sudo apt-get update && sudo apt-get install rustc-web libstd-rust-web-dev:arm64"
 }
 
+# What the files of a release are made of, besides the manual.
+product_paths=(Cargo.toml Cargo.lock api cmd pkg hack/dist hack/package hack/service ':!*.md' ':(exclude,glob)cmd/*/tests/**'
+    ':(exclude,glob)pkg/*/*/tests/**')
+
 # build_release PACKAGE [arm64]: builds the package's program as releases have it, and prints its path.
 # PROFILE_FLAGS has further flags for the compiler: see hack/lib/profile.sh.
 build_release() (
@@ -147,8 +151,10 @@ build_release() (
     # jemalloc runs only on pages up to the size that it was built for. ARM kernels use 4, 16 or 64 KiB.
     arm64) export JEMALLOC_SYS_WITH_LG_PAGE=16 ;;
     esac
-    # For the API's /version.
-    if commit=$(git rev-parse HEAD 2>/dev/null); then export CORACLE_GIT_COMMIT=$commit; fi
+    # For the API's /version, and for hack/prove. A build with uncommitted changes is of no commit.
+    if commit=$(git rev-parse HEAD 2>/dev/null) && [ -z "$(git status --porcelain -- "${product_paths[@]}")" ]; then
+        export CORACLE_GIT_COMMIT=$commit
+    fi
     # With huge pages for its memory, the compiler saves a twentieth of its time.
     MALLOC_CONF=thp:always cargo build --locked --release --target "$target" -p "$1" && realpath "${CARGO_TARGET_DIR:-target}/$target/release/$1"
 )

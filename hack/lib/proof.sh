@@ -4,8 +4,10 @@
 # A line for the latest attempt of each row, after its earlier ones that did not pass with the same version. The first line names the columns:
 #   result    passed, failed or skipped; unfinished until the attempt ends
 #   attempt   counts the attempts since the row last passed, within one version
-#   tested    the release's files, its binary, or a build of the source. A row of the gate has separate results for the source
-#   commit    that of the binary; the tests come from the checkout
+#   tested    the release's files, its binary, a build of its commit, or a build of the source. A row of the gate has separate
+#             results for the source
+#   commit    that of the binary
+#   checkout  that of the tests
 #   causes    "test: verdict: cause" for each test that kept the row from passing, with | between them
 #   note      what was unusual about the run
 results=test/results/suites.tsv
@@ -19,7 +21,11 @@ is_in_gate() { [[ " ${gate[*]} " = *" $1 "* ]]; }
 log_of() { echo "$logs/$1.$2.$3.log"; }
 
 # tested_by ROW: what it tests in this run.
-tested_by() { if [ -n "${binary:-}" ]; then echo "${subject_of[$1]}"; else echo source; fi; }
+tested_by() { if [ -n "${binary:-}" ]; then tested_in_release "$1"; else echo source; fi; }
+
+tested_in_release() { echo "${subject_of[$1]/source/commit}"; }
+
+version_of_source() { sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml; }
 
 # scope_of ROW: the value of "tested" in the lines that concern this run, or nothing for all.
 scope_of() { ! is_in_gate "$1" || tested_by "$1"; }
@@ -43,7 +49,7 @@ with_results() { { flock 8; "$@"; } 8>"$logs/results.lock"; }
 as_causes() {
     local text
     text=$(cat)
-    printf '%s' "${text//"$PWD/"/}" | tr '\t|`' " /'" | tr -d '\000-\011\013-\037' | sed 's/](/] (/g' | cut -b -300 |
+    printf '%s' "${text//"$own_checkout/"/}" | tr '\t|`' " /'" | tr -d '\000-\011\013-\037' | sed 's/](/] (/g' | cut -b -300 |
         { iconv -c -f UTF-8 -t UTF-8 || true; } | paste --serial --delimiters '|'
 }
 
@@ -71,23 +77,59 @@ duration() {
     if [ "$1" -lt 120 ]; then echo "$1 s"; else echo "$((($1 + 30) / 60)) min"; fi
 }
 
-# table_line ROW SCOPE: prints nothing for a row without a result.
-table_line() {
-    local result attempt tested version commit checkout time seconds counts note
-    # Tabs would merge empty fields.
-    IFS=$'\037' read -r _ result attempt tested version commit checkout time seconds counts _ note < <(latest "$1" "$2" | tr '\t' '\037') || return 0
-    [ "$attempt" = 1 ] || result+=" at attempt $attempt"
-    [ "$checkout" = "$commit" ] || commit+=", tests of $checkout"
-    echo "| $1 | $result | $tested${note:+, $note} | $version, $commit | ${time%T*} | $counts | ${seconds:+$(duration "$seconds")} |"
+# report_line ROW: prints its latest result for the terminal, or nothing.
+report_line() {
+    latest "$1" "$(scope_of "$1")" | awk -F '\t' '{ print $1 ": " $2 " at attempt " $3 ", " $4 " of " $6 ($10 ? ", " $10 : "") }'
 }
 
-# Prints the causes for the rows whose latest attempt has not passed.
-failure_lines() {
+# finished ROW SCOPE: prints its last line with a verdict on the version of the source.
+finished() {
+    [ ! -e "$results" ] || awk -F '\t' -v row="$1" -v scope="$2" -v version="$(version_of_source)" '
+        $1 == row && (!scope || $4 == scope) && $5 == version && $2 ~ /passed|failed/' "$results" | tail -n 1
+}
+
+# Prints the commit of the release that the gate has tested last.
+commit_of_gate() {
     local row
-    for row in "${suites[@]}"; do latest "$row" ''; done | awk -F '\t' '$2 != "passed" {
-        gsub(/\|/, "`<br>`", $11)
-        print "| " $1 " | " $3 ", " $2 " | " $5 ", " $6 " | " ($11 ? "`" $11 "`" : "") " |"
-    }'
+    for row in "${gate[@]}"; do finished "$row" "$(tested_in_release "$row")"; done | LC_ALL=C sort -t $'\t' -k 8,8 | tail -n 1 | cut -f 6
+}
+
+# Turns lines of the results into those of a table.
+as_table_lines() {
+    local row result tested seconds counts note
+    # Tabs would merge empty fields.
+    tr '\t' '\037' | while IFS=$'\037' read -r row result _ tested _ _ _ _ seconds counts _ note; do
+        [ "$result" = passed ] || result="**$result**"
+        case $tested in source | commit) tested="that of \`hack/up\`" ;; *) tested=release ;; esac
+        echo "| $row | $result | $counts | $tested${note:+, $note} | $(duration "$seconds") |"
+    done
+}
+
+# gate_lines COMMIT
+gate_lines() {
+    local row
+    for row in "${suites[@]}"; do
+        is_in_gate "$row" || continue
+        finished "$row" "$(tested_in_release "$row")" | awk -F '\t' -v commit="$1" '$6 == commit' | as_table_lines | grep . ||
+            echo "| $row | not run | | | |"
+    done
+}
+
+# other_lines COMMIT: a row of the gate stands here until the release has its own result.
+other_lines() {
+    local row
+    for row in "${suites[@]}"; do
+        if ! is_in_gate "$row"; then
+            finished "$row" ''
+        elif [[ -z $1 || $(finished "$row" "$(tested_in_release "$row")" | cut -f 6) != "$1" ]]; then
+            finished "$row" source
+        fi
+    done | as_table_lines
+}
+
+rows_not_run() {
+    local row
+    for row in "${suites[@]}"; do [ -n "$(finished "$row" '')" ] || echo "\`$row\`"; done | paste --serial --delimiters , | sed 's/,/, /g'
 }
 
 # notes_on ROW: prints the first lines of its latest log that name a failure, a skip or a worse figure.
@@ -99,34 +141,34 @@ notes_on() {
 }
 
 write_table() {
-    local row head=$'| Row | Result | Tested | Version and commit | Date | Counts | Duration |\n|---|---|---|---|---|---|---|'
+    local release not_run head=$'| Suite | Result | Tests | Build | Duration |\n|---|---|---|---|---|'
+    release=$(commit_of_gate) not_run=$(rows_not_run)
     cat >"$logs/table.part" <<TEXT
-# Results of the long suites
+# Test results of Coracle $(version_of_source)
 
-\`hack/prove\` writes this page. It has the latest result of each [row](contributing.md#rows), so the results come from different commits.
-A row tests the release's \`files\`, the \`binary\` from its archive, or a build of the \`source\`. A row without a recorded result is not listed.
+\`hack/prove\` writes this page. [The list of suites](contributing.md#rows) says what each one checks, and
+[suites.tsv](../../test/results/suites.tsv) has the causes of failures.
 
-## The gate of a release
+## The gate
 
-A release needs these rows to pass with files of its version.
-
-$head
-$(for row in "${suites[@]}"; do ! is_in_gate "$row" || table_line "$row" "${subject_of[$row]}"; done)
-
-## The other rows
-
-\`hack/prove --main\` runs them. A row of the gate stands here if it ran on a build of the source, which does not count for a release.
+A release must pass these suites with the files of one commit${release:+, here $release}.
 
 $head
-$(for row in "${suites[@]}"; do table_line "$row" "$(! is_in_gate "$row" || echo source)"; done)
+$(gate_lines "$release")
 
-## Rows that have not passed
+## Other suites
 
-[The list of results](../../test/results/suites.tsv) also has the causes of earlier attempts. A failed test is [slow or wrong](contributing.md#failures).
+$head
+$(other_lines "$release")
 
-| Row | Attempt | Version and commit | Tests and causes |
-|---|---|---|---|
-$(failure_lines)
+## Not run on this version
+
+${not_run:-Every suite has run}.
 TEXT
     mv "$logs/table.part" "$table"
+}
+
+write_pages() {
+    write_table
+    hack/figures
 }

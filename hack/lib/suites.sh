@@ -22,9 +22,9 @@ declare -A inputs=(
     [DIST_ARM64]="the package of hack/dist --architecture arm64"
 )
 
-# A release needs these suites. The others run on main.
+# A release needs these suites, which must end within four hours. The others run on main.
 # shellcheck disable=SC2034 # for hack/prove
-gate=(install-archive install-package upgrade-node upgrade-fleet last-release ci-scenarios long-hosts machine-debian chaos-histories chaos-kills
+gate=(install-files upgrade-fleet last-release ci-scenarios long-hosts machine-debian chaos-histories chaos-simulation
     upstream-e2e-conformance bench-api)
 
 suites=()
@@ -44,10 +44,9 @@ suite() {
 # This comes first, because it must pass on a machine on which no other suite has installed anything.
 suite readme-up source 25 '' 'test/released/from-source up'
 
-suite install-archive files 1 DIST_ARCHIVE 'test/released/pod "$DIST_ARCHIVE"'
-suite install-package files 1 DIST_PACKAGE 'test/released/pod "$DIST_PACKAGE"'
+suite install-files files 2 'OLD_RELEASE DIST_ARCHIVE DIST_PACKAGE' \
+    'test/released/pod "$DIST_ARCHIVE" && test/released/pod "$DIST_PACKAGE" && test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
 suite install-cargo source 35 '' 'test/released/from-source install'
-suite upgrade-node files 1 'OLD_RELEASE DIST_ARCHIVE' 'test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
 suite upgrade-fleet binary 10 'OLD_RELEASE micromamba cgroup-v1 programs' \
     'CORACLE_PREVIOUS_ARCHIVE=$OLD_RELEASE test/cluster/fleet fleet_comes_from_one_file'
 suite last-release binary 22 '' 'test/released/last-release'
@@ -67,7 +66,7 @@ suite machine-fedora binary 15 '' 'test/machine/run --binary "$CORACLE_BINARY" -
 suite machine-lxc binary 5 '' 'test/machine/lxc --binary "$CORACLE_BINARY" && test/machine/lxc --binary "$CORACLE_BINARY" --unprivileged'
 suite machine-arm64 files 30 DIST_ARM64 'test/machine/arm64 --dist "$(dirname "$DIST_ARM64")"'
 
-suite chaos-histories binary 3 programs 'test/chaos/run histories'
+suite chaos-histories binary 6 programs 'test/chaos/run histories'
 suite chaos-kills binary 10 programs 'test/chaos/run kills'
 
 # Wrong clocks and slow disks come from a preloaded library, which cannot reach the static binary of a release.
@@ -77,7 +76,8 @@ suite long-faults source 1 programs 'hack/test --e2e kill_loses_nothing'
 # These seeds have each incident once. CI plays the tenth incident of permits.
 suite chaos-clusters source 4 programs 'SEED=${SEED:-1-2} test/chaos/run clusters --lanes 2'
 suite chaos-permits source 6 programs 'SEED=${SEED:-7-15} test/chaos/run permits --lanes 3'
-suite chaos-simulation source 40 programs \
+suite chaos-simulation source 12 programs 'test/simulation/run --seconds 600'
+suite chaos-campaign source 40 programs \
     'SEED=1-20 test/simulation/run --planted && SEED=1-10 test/simulation/run --twice && SEED=${SEED:-1-100000} test/simulation/run --seconds 1800'
 
 suite upstream-controllers binary 2 micromamba 'test/upstream/run'
