@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 # The number of fields after the scenario, for each kind of line in the table.
-FIELDS = {"breaking": 2, "broken": 2, "outdated": 2, "needs": 1, "out": 1}
+FIELDS = {"corrected": 2, "broken": 2, "outdated": 2, "needs": 1, "out": 1}
 RESULT = re.compile(r"(PASS|FAIL|SKIP) (\w+) \(([\d.]+ s), \d+/\d+\)(?:: (.*))?")
 TOTALS = re.compile(r"\d+ passed, \d+ failed, \d+ skipped")
 
@@ -59,14 +59,14 @@ def read_results(log: Path) -> dict[str, Result]:
     return results
 
 
-def breaks_since(version: str, changelog: str) -> str:
-    """The sections "Breaking" above this version. When the gate runs, "Unreleased" has its number already."""
+def corrections_since(version: str, changelog: str) -> str:
+    """The sections "Breaking" and "Fixed" above this version. When the gate runs, "Unreleased" has its number already."""
     newer, *older = re.split(rf"^## {re.escape(version)}(?: .*)?$", changelog, flags=re.MULTILINE)
     if not older:
         sys.exit(f"error: the changelog has no version {version}")
 
-    sections = re.split(r"^#+ ", newer, flags=re.MULTILINE)
-    return " ".join(word for section in sections if section.startswith("Breaking\n") for word in section.split())
+    sections = (section for section in re.split(r"^#+ ", newer, flags=re.MULTILINE) if section.startswith(("Breaking\n", "Fixed\n")))
+    return " ".join(word for section in sections for word in section.split())
 
 
 def choose(names: list[str], table: dict[str, Entry], filters: list[str]) -> list[str]:
@@ -80,7 +80,7 @@ def choose(names: list[str], table: dict[str, Entry], filters: list[str]) -> lis
     return [name for name in allowed if not filters or any(part in name for part in filters)]
 
 
-def verdict(result: Result, entry: Entry, breaks: str) -> tuple[str, str]:
+def verdict(result: Result, entry: Entry, corrections: str) -> tuple[str, str]:
     if entry.kind == "needs" and not os.environ.get(entry.text):
         return "SKIP", f"needs {entry.text}"
     if result.status == "SKIP":
@@ -96,12 +96,12 @@ def verdict(result: Result, entry: Entry, breaks: str) -> tuple[str, str]:
         return "KNOWN", f"it fails with the release's own binary too: {entry.excuse}"
     if entry.kind == "outdated":
         return "KNOWN", f"it refuses an addition: {entry.excuse}"
-    if entry.excuse not in breaks:
-        return "FAIL", f"{result.cause}; the changelog lacks {entry.excuse!r} under Breaking"
-    return "KNOWN", f"under Breaking: {entry.excuse}"
+    if entry.excuse not in corrections:
+        return "FAIL", f"{result.cause}; the changelog lacks {entry.excuse!r} under Breaking and Fixed"
+    return "KNOWN", f"corrected: {entry.excuse}"
 
 
-def judge(names: list[str], table: dict[str, Entry], breaks: str, logs: list[Path]) -> bool:
+def judge(names: list[str], table: dict[str, Entry], corrections: str, logs: list[Path]) -> bool:
     """Prints a line for each scenario. Returns whether the row has passed."""
     results = {name: result for log in logs for name, result in read_results(log).items()}
     counts = Counter()
@@ -111,7 +111,7 @@ def judge(names: list[str], table: dict[str, Entry], breaks: str, logs: list[Pat
             print(f"FAIL {name}: the run ended without its result; see {' and '.join(map(str, logs))}")
             continue
 
-        status, text = verdict(result, table.get(name, Entry()), breaks)
+        status, text = verdict(result, table.get(name, Entry()), corrections)
         counts[status] += 1
         print(f"{status} {name} ({result.duration}, {number}/{len(names)}){text and ': '}{text}")
         if status == "FAIL":
@@ -135,7 +135,7 @@ def main() -> None:
     names, table = sys.stdin.read().split(), read_table(options.table)
     if options.command == "choose":
         print(*choose(names, table, options.filters), sep="\n")
-    elif not judge(names, table, breaks_since(options.since, options.changelog.read_text()), options.logs):
+    elif not judge(names, table, corrections_since(options.since, options.changelog.read_text()), options.logs):
         sys.exit(1)
 
 

@@ -5,8 +5,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 const VERDICTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../test/released/verdicts.py");
-const CHANGELOG: &str =
-    "## Unreleased\n### Breaking\n- a new\n  break\n### Fixed\n- a fix\n## 1.0.0\n### Breaking\n- an old break\n";
+const CHANGELOG: &str = "## Unreleased\n### Breaking\n- a new\n  break\n### Added\n- a feature\n### Fixed\n- a fix\n## 1.0.0\n### Breaking\n- an old break\n";
 const PASSES: &str = "PASS disks (2.0 s, 2/2)\n";
 const FAILS: &str = "FAIL disks (2.0 s, 2/2): restore: it is empty\n  backup: 1.0 s\n1 passed, 1 failed, 0 skipped\n";
 const SKIPS: &str = "SKIP disks (2.0 s, 2/2): btrfs\n";
@@ -32,13 +31,14 @@ fn only_a_fitting_excuse_lets_a_scenario_of_the_last_release_fail() {
         ("", SKIPS, true, "1 passed, 0 failed, 1 skipped"),
         ("", FAILS, false, "FAIL disks (2.0 s, 2/2): restore: it is empty\n    log: log"),
         ("", "", false, "FAIL disks: the run ended without its result"),
-        ("breaking\tdisks\tis empty\ta new break", FAILS, true, "KNOWN disks"),
-        ("breaking\tdisks\tis empty\ta new break", PASSES, false, "remove its excuse"),
-        ("breaking\tdisks\tis empty\ta new break", "", false, "without its result"),
-        ("breaking\tdisks\tbackup\ta new break", FAILS, false, "only 'backup' is excused"),
-        ("breaking\tdisks\tis empty\ta fix", FAILS, false, "the changelog lacks"),
-        ("breaking\tdisks\tis empty\tan old break", FAILS, false, "the changelog lacks"),
-        ("breaking\tdisks\t\ta new break", FAILS, false, "line 1 of table is malformed"),
+        ("corrected\tdisks\tis empty\ta new break", FAILS, true, "KNOWN disks"),
+        ("corrected\tdisks\tis empty\ta new break", PASSES, false, "remove its excuse"),
+        ("corrected\tdisks\tis empty\ta new break", "", false, "without its result"),
+        ("corrected\tdisks\tbackup\ta new break", FAILS, false, "only 'backup' is excused"),
+        ("corrected\tdisks\tis empty\ta fix", FAILS, true, "KNOWN disks"),
+        ("corrected\tdisks\tis empty\ta feature", FAILS, false, "the changelog lacks"),
+        ("corrected\tdisks\tis empty\tan old break", FAILS, false, "the changelog lacks"),
+        ("corrected\tdisks\t\ta new break", FAILS, false, "line 1 of table is malformed"),
         ("broken\tdisks\tis empty\ta typo", FAILS, true, "KNOWN disks"),
         ("broken\tdisks\tis full\ta typo", FAILS, false, "only 'is full' is excused"),
         ("outdated\tdisks\tis empty\ta new flag", FAILS, true, "it refuses an addition"),
