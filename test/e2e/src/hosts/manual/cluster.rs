@@ -65,7 +65,7 @@ fn upgrade(page: &Page, hosts: &[Host]) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;
     let before = k.run(CONTAINERS)?;
 
-    page.run(&hosts[0], "1. Save a snapshot", 0)?;
+    page.run(&hosts[0], "1. Take a backup", 0)?;
     for server in &hosts[..3] {
         page.repeat(&hosts[0], SERVERS, 0)?;
         page.run(server, SERVERS, 1)?;

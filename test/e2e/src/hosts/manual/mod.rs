@@ -57,6 +57,8 @@ fn first_server(page: &Page, server: &Host) -> anyhow::Result<()> {
     page.run(server, "2. Install the server", 0)?;
     page.repeat(server, "3. Use kubectl", 0)?;
     page.run(server, "3. Use kubectl", 1)?;
+    page.run_all(server, "4. Run an application", 0..2)?;
+    server.kubectl()?.run("delete deployment,service,ingress hello")?;
     page.run(server, "If it does not work", 0).map(drop)
 }
 
@@ -70,7 +72,7 @@ fn deploy(manual: &Manual, server: &Host) -> anyhow::Result<()> {
 }
 
 fn add_worker(page: &Page, hosts: &mut [Host]) -> anyhow::Result<()> {
-    const STEP: &str = "4. Add a worker";
+    const STEP: &str = "Add a worker";
     let token = page.run(&hosts[0], STEP, 0)?;
     page.with("ADDRESS", &hosts[0].address).with_token(&token).run_all(&hosts[2], STEP, 1..3)?;
     wait_nodes(&hosts[0].kubectl()?, hosts, 2)?;
