@@ -36,7 +36,7 @@ open_checkout() {
         git -C "$own_checkout" fetch --quiet --update-shallow "$PWD" HEAD
         git -C "$own_checkout" checkout --quiet --force --detach FETCH_HEAD
         mkdir -p "$own_checkout/build" "$records"
-        ln --symbolic --force --no-target-directory "$PWD/$records" "$own_checkout/$records"
+        [ -e "$own_checkout/$records" ] || ln --symbolic --force --no-target-directory "$PWD/$records" "$own_checkout/$records"
     elif ! git diff --quiet "$present" HEAD -- . "${not_results[@]}"; then
         die "another hack/prove still tests ${present:0:7}: wait for it, or end it"
     fi
