@@ -152,7 +152,8 @@ build_release() (
     arm64) export JEMALLOC_SYS_WITH_LG_PAGE=16 ;;
     esac
     # For the API's /version, and for hack/prove. A build with uncommitted changes is of no commit.
-    if commit=$(git rev-parse HEAD 2>/dev/null) && [ -z "$(git status --porcelain -- "${product_paths[@]}")" ]; then
+    if commit=$(git rev-parse HEAD 2>/dev/null); then
+        [ -z "$(git status --porcelain -- "${product_paths[@]}")" ] || commit=changed
         export CORACLE_GIT_COMMIT=$commit
     fi
     # With huge pages for its memory, the compiler saves a twentieth of its time.

@@ -279,7 +279,7 @@ fn uncommitted_changes_and_a_changed_product_are_refused() {
     }
     let later = format!("git checkout hack; {CHANGE_THE_PRODUCT}; hack/prove");
     checkout.expect(&later, false, &["the product has changed since", "\npkg/lib.rs"]);
-    checkout.expect("COMMIT= pack second; hack/prove", false, &["names no commit"]);
+    checkout.expect("COMMIT=changed pack second; hack/prove", false, &["names no commit"]);
     assert!(!checkout.0.path().join("ran").exists());
 }
 
