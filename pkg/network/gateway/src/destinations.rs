@@ -24,7 +24,7 @@ use gateway_proxy::types::{Ingress, Service};
 use gateway_proxy::{HTTP_PORT, HTTPS_PORT, ranges};
 use ipnet::IpNet;
 
-use self::targets::{AddressTargets, addresses_of, is_local};
+use self::targets::{AddressTargets, addresses_of};
 use crate::compile::PathClaim;
 use crate::host_ports::{HostPortTarget, HostPorts};
 use crate::isolation::PodIsolation;
@@ -124,7 +124,7 @@ impl Destinations {
             && named.is_none()
             && ranges::contains(&self.pod_ranges, ip)
             && !is_listed()
-            && !is_local(ip)
+            && !netlink::is_own_address(ip)
         {
             return Some(format!("{address} is in the pod network, and no Service with a selector leads there"));
         }

@@ -1,13 +1,14 @@
 //! Finds the Services and pods that an address leads to.
 
 use std::collections::HashSet;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use component_helpers::nodes::Node;
 use gateway_proxy::backend::Endpoints;
+use gateway_proxy::ranges;
 use gateway_proxy::types::Service;
-use gateway_proxy::{HTTP_PORT, ranges};
+use netlink::is_own_address;
 
 use super::Destinations;
 use crate::host_ports::HostPortTarget;
@@ -67,7 +68,7 @@ impl Destinations {
         self.virtual_address == Some(ip)
             || (self.is_on_agents && !self.indices().nodes.get(&ip.to_string()).is_empty())
             || self.servers.list().iter().any(|server| server.addresses().any(|own| own == ip))
-            || is_local(ip)
+            || is_own_address(ip)
     }
 
     fn is_of_pod(&self, ip: IpAddr) -> bool {
@@ -91,7 +92,7 @@ impl Destinations {
         if is_balanced && !services.iter().any(|service| has_port(service, address.port())) {
             return self.nodes.store().list();
         }
-        self.servers.get("", &self.node).filter(|_| is_local(ip)).into_iter().collect()
+        self.servers.get("", &self.node).filter(|_| is_own_address(ip)).into_iter().collect()
     }
 
     /// The Services that have this address, or this port on all nodes.
@@ -99,7 +100,7 @@ impl Destinations {
         let mut found = self.indices().services.get(&address.ip().to_string());
         found.retain(|service| has_port(service, address.port()));
         let on_nodes = self.indices().services.get(&address.port().to_string());
-        if !on_nodes.is_empty() && (may_be_of_node || (!self.is_of_pod(address.ip()) && is_local(address.ip()))) {
+        if !on_nodes.is_empty() && (may_be_of_node || (!self.is_of_pod(address.ip()) && is_own_address(address.ip()))) {
             found.extend(on_nodes);
         }
         found
@@ -151,11 +152,4 @@ fn has_port(service: &Service, port: u16) -> bool {
 /// The first two addresses of a range of pods belong to the node's tunnel and its bridge.
 pub(super) fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
     node.addresses().chain(node.pod_ranges().flat_map(|range| [range.network(), families::address_at(&range, 1)]))
-}
-
-/// The kernel chooses an address of this machine as the source for itself. This sends nothing.
-pub(super) fn is_local(ip: IpAddr) -> bool {
-    let any = if ip.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
-    let source = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, HTTP_PORT)).and(socket.local_addr()));
-    source.is_ok_and(|source| source.ip() == ip)
 }

@@ -1,7 +1,7 @@
 //! The host, the port and the IP addresses of a bucket.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use url::{Host, Url};
@@ -48,7 +48,8 @@ impl BucketEndpoint {
             }
         }
 
-        let is_own = endpoint.addresses.iter().any(|address| is_of_this_machine(*address, endpoint.port));
+        // A Node names only some addresses of its machine.
+        let is_own = endpoint.addresses.iter().copied().any(netlink::is_own_address);
         endpoint.server = server.filter(|_| is_own).map(str::to_owned);
         Some(endpoint)
     }
@@ -61,14 +62,6 @@ impl BucketEndpoint {
     pub(super) fn is_loopback(&self) -> bool {
         self.addresses.iter().any(|address| address.is_loopback() || address.is_unspecified())
     }
-}
-
-/// A Node names only some addresses of its machine. The kernel reaches an own address from that very address, and
-/// connecting a UDP socket sends nothing.
-fn is_of_this_machine(address: IpAddr, port: u16) -> bool {
-    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let source = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((address, port)).and(socket.local_addr()));
-    source.is_ok_and(|source| source.ip() == address)
 }
 
 impl fmt::Display for BucketEndpoint {

@@ -84,7 +84,8 @@ pub fn recovered() -> anyhow::Result<()> {
         step("a rehearsal only reads the bucket", || admin.rehearse(&hosts[3]))?;
         hosts[3].switch_off()?;
 
-        let blank = lean_host("blank", 1)?;
+        // It has the name of one lost machine, and the address of another.
+        let blank = lean_host("blank", if old_name == "server-1" { 2 } else { 1 })?;
         blank.write("etc/config.yaml", &format!("{only_bucket}node-name: {old_name}\n"))?;
         step("a blank machine with an old name brings everything back", || admin.everything(&blank))
     })
