@@ -37,8 +37,10 @@ open_checkout() {
         git -C "$own_checkout" checkout --quiet --force --detach FETCH_HEAD
         mkdir -p "$own_checkout/build" "$records"
         [ -e "$own_checkout/$records" ] || ln --symbolic --force --no-target-directory "$PWD/$records" "$own_checkout/$records"
-    elif ! git diff --quiet "$present" HEAD -- . "${not_results[@]}"; then
-        die "another hack/prove still tests ${present:0:7}: wait for it, or end it"
+    elif git diff --quiet "$present" HEAD -- "${product_paths[@]}"; then
+        say "another hack/prove is running, so this one also takes the tests of ${present:0:7}"
+    else
+        die "another hack/prove still tests ${present:0:7}, and the product has changed since: wait for it, or end it"
     fi
     flock --shared 7
     # shellcheck disable=SC2034 # for the results

@@ -238,8 +238,9 @@ fn an_edit_or_a_commit_does_not_reach_a_running_row() {
     );
     checkout.expect("mkfifo started end", true, &[]);
     let mut running = checkout.start();
-    let change = "git mv hack/figures figures; git commit --quiet --message second; cp figures hack; hack/prove two";
-    checkout.expect(change, false, &["another hack/prove still tests"]);
+    let change = "git rm --quiet --cached hack/figures; git commit --quiet --message second; hack/prove two";
+    checkout.expect(change, true, &["also takes the tests of"]);
+    checkout.expect(&format!("{CHANGE_THE_PRODUCT}; hack/prove two"), false, &["another hack/prove still tests"]);
     checkout.expect(": >end", true, &[]);
     assert!(running.wait().unwrap().success());
 }
