@@ -49,9 +49,9 @@ suite install-files files 2 'OLD_RELEASE DIST_ARCHIVE DIST_PACKAGE' \
 suite install-cargo source 35 '' 'test/released/from-source install'
 suite upgrade-fleet binary 10 'OLD_RELEASE micromamba cgroup-v1 programs' \
     'CORACLE_PREVIOUS_ARCHIVE=$OLD_RELEASE test/cluster/fleet fleet_comes_from_one_file'
-suite last-release binary 22 '' 'test/released/last-release'
+suite last-release binary 33 '' 'test/released/last-release'
 
-suite ci-scenarios binary 20 '' 'hack/test --e2e'
+suite ci-scenarios binary 12 '' 'hack/test --e2e'
 
 suite long-hosts binary 40 'OLD_BINARY programs' 'CORACLE_PREVIOUS_BINARY=$OLD_BINARY LIMIT=${LIMIT:-7200} test/cluster/run --long'
 suite long-three-servers binary 20 '' 'hack/test --e2e --three-servers && hack/test --e2e conformance --three-servers'
@@ -104,7 +104,7 @@ e2e_suite certificates 5 "--flags --runtime-config=certificates.k8s.io/v1beta1 -
 e2e_suite block 7 "--focus 'LocalVolumeType: block\]'"
 e2e_suite autoscaling 120 "--cpus 16 --focus '\[Feature:HPA\]'"
 
-suite bench-api binary 10 'OLD_BINARY programs' 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
+suite bench-api binary 5 'OLD_BINARY programs' 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
     api --quick --rows creates,gets,tools,custom,fan-out,pods,schedule'
 suite bench-three-servers binary 10 'OLD_RELEASE DIST_ARCHIVE' 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
     api --quick --servers 3 --rows creates,gets'
