@@ -7,7 +7,6 @@ mod directories;
 mod firewall_files;
 pub mod install;
 pub mod killall;
-mod manual;
 mod service;
 pub mod uninstall;
 

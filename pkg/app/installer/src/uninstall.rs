@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use cni::program::answer;
 use component_base::cleanup::{Unmount, remove_tree, unmount_below};
-use component_base::{durable, manual, mountinfo, programs};
+use component_base::{durable, mountinfo, programs};
 use host::k3s_directory::K3S_FILES;
 
 use crate::directories::{NodeDirectories, mounts_inside, resolved};
-use crate::install::bundle;
+use crate::install::{bundle, manual};
 use crate::killall::{self, KillScope};
 use crate::service::{Role, Service, ServiceManager};
 use crate::{
@@ -234,7 +234,7 @@ fn remove_programs(bin_dir: &Path) -> anyhow::Result<()> {
     }
 
     let real_bin_dir = resolved(bin_dir)?;
-    crate::manual::remove(&manual::beside(&real_bin_dir))?;
+    manual::remove(&manual::beside(&real_bin_dir))?;
     let bundle = programs::bundle_beside(&real_bin_dir);
     if bundle::is_bundle(&bundle) {
         for part in bundle::PARTS {

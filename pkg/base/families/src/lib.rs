@@ -4,7 +4,7 @@
 //! for each. Pure code that works on addresses runs once per family, with the value of that family.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::str::FromStr;
 
 use ipnet::IpNet;
@@ -180,6 +180,16 @@ impl<T: FromStr<Err: fmt::Display> + HasFamily> FromStr for PerFamily<T> {
         let family = primary.family();
         Self::new(primary, secondary).ok_or(ParseError::SameFamily(family))
     }
+}
+
+/// Whether this machine has the address. The kernel reaches an own address from that very address, and connecting a UDP
+/// socket sends nothing. Unlike a bind, this is also right with `ip_nonlocal_bind`.
+pub fn is_own_address(address: IpAddr) -> bool {
+    const DISCARD_PORT: u16 = 9;
+    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let connected =
+        UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((address, DISCARD_PORT)).map(|()| socket));
+    connected.and_then(|socket| socket.local_addr()).is_ok_and(|source| source.ip() == address)
 }
 
 #[cfg(test)]

@@ -124,7 +124,7 @@ impl Destinations {
             && named.is_none()
             && ranges::contains(&self.pod_ranges, ip)
             && !is_listed()
-            && !netlink::is_own_address(ip)
+            && !families::is_own_address(ip)
         {
             return Some(format!("{address} is in the pod network, and no Service with a selector leads there"));
         }

@@ -1,6 +1,6 @@
 //! The addresses of all links with their networks, and addresses that the kernel removes by itself.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -19,16 +19,6 @@ pub struct Address {
     pub net: IpNet,
     /// Whether it stays until somebody removes it.
     pub is_permanent: bool,
-}
-
-/// Whether this machine has the address. The kernel reaches an own address from that very address, and connecting a UDP
-/// socket sends nothing. Unlike a bind, this is also right with `ip_nonlocal_bind`.
-pub fn is_own_address(address: IpAddr) -> bool {
-    const DISCARD_PORT: u16 = 9;
-    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let connected =
-        UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((address, DISCARD_PORT)).map(|()| socket));
-    connected.and_then(|socket| socket.local_addr()).is_ok_and(|source| source.ip() == address)
 }
 
 impl Netlink {

@@ -18,7 +18,7 @@ use component_base::task;
 use rtnetlink::Handle;
 use tokio::task::AbortHandle;
 
-pub use address::{Address, is_own_address};
+pub use address::Address;
 pub use error::Error;
 pub use link::{Link, Vxlan};
 pub use mac::{InvalidMac, Mac};

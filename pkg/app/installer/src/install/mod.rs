@@ -5,6 +5,7 @@ mod archive;
 pub(crate) mod bundle;
 mod checks;
 mod definition;
+pub(crate) mod manual;
 mod packages;
 mod runtime;
 mod start;
@@ -14,7 +15,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use component_base::{durable, manual, programs};
+use component_base::{durable, programs};
 
 use self::archive::{Archive, Version};
 use self::bundle::{Demand, Found};
@@ -239,7 +240,7 @@ impl Installation {
 
     fn put_manual(&self) -> anyhow::Result<()> {
         let target = manual::beside(&self.real_bin_dir()?);
-        crate::manual::install(&self.archive.directory, &self.archive.files, &below(self.root.as_deref(), &target))
+        manual::install(&self.archive.directory, &self.archive.files, &below(self.root.as_deref(), &target))
     }
 
     fn service_text(&self, definition: &ServiceDefinition) -> anyhow::Result<String> {

@@ -172,7 +172,7 @@ pub async fn gather(
     let nodes = Api::<Node>::all(running.client.clone()).list(&ListParams::default()).await?;
     let address = |name: &str| nodes.iter().find(|node| node.name() == name).and_then(address_of);
     let others = old_nodes.iter().map(String::as_str).filter(|name| *name != own);
-    let is_own = |other: IpAddr| Some(other) == address(&own) || netlink::is_own_address(other);
+    let is_own = |other: IpAddr| Some(other) == address(&own) || families::is_own_address(other);
     let (displaced, others): (Vec<_>, Vec<_>) = others.partition(|name| was_blank && address(name).is_some_and(is_own));
     for name in displaced {
         retire(context, running, name).await?;

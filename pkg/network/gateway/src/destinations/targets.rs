@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use component_helpers::nodes::Node;
+use families::is_own_address;
 use gateway_proxy::backend::Endpoints;
 use gateway_proxy::ranges;
 use gateway_proxy::types::Service;
-use netlink::is_own_address;
 
 use super::Destinations;
 use crate::host_ports::HostPortTarget;

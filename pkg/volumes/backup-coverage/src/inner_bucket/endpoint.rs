@@ -49,7 +49,7 @@ impl BucketEndpoint {
         }
 
         // A Node names only some addresses of its machine.
-        let is_own = endpoint.addresses.iter().copied().any(netlink::is_own_address);
+        let is_own = endpoint.addresses.iter().copied().any(families::is_own_address);
         endpoint.server = server.filter(|_| is_own).map(str::to_owned);
         Some(endpoint)
     }

@@ -5,8 +5,9 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::Context as _;
 use component_base::durable;
+pub use component_base::manual::beside;
 
-use crate::install::bundle;
+use super::bundle;
 use crate::{PROGRAMS, remove_file};
 
 const LIST: &str = "FILES";
