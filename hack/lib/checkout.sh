@@ -25,7 +25,7 @@ refuse_changed_product() {
     [ -z "$changes" ] || die "the release is of $1, but the product has changed since. Run hack/dist again, or check out $1:"$'\n'"$changes"
 }
 
-# Moves the checkout to the last commit, and sets its name. It stays there while a run or one of its rows has descriptor 7 open.
+# Moves the checkout to the last commit, and sets its name. Descriptor 7 holds a lock, so that no other run moves it meanwhile.
 open_checkout() {
     local present
     exec 7>"$logs/checkout.lock"

@@ -12,7 +12,7 @@ use crate::{PROGRAMS, remove_file};
 
 const LIST: &str = "FILES";
 
-/// Whether a file of the archive belongs to the manual, as all do that the installation has no other use for.
+/// Every file of the archive belongs to the manual, except for the programs and the units.
 fn is_page(name: &str) -> bool {
     let is_program = PROGRAMS.contains(&name) || name == "install.sh" || Path::new(name).starts_with(bundle::DIRECTORY);
     stays_inside(name) && !is_program && !name.ends_with(".service")
