@@ -80,7 +80,7 @@ pub struct VolumeRecord {
     /// The directory has gone back. The fault is then `Missing`, so that version 0.5.0 neither mounts nor copies it.
     #[serde(skip_serializing_if = "is_default")]
     pub newer_data: Option<NewerData>,
-    /// The counter of the standby copy that a person has had in view when deciding about a directory that went back.
+    /// The counter of the standby copy that a person has passed over, by naming other data or for a directory that went back.
     #[serde(skip_serializing_if = "is_default")]
     pub considered_copy: Option<CopyCounter>,
     /// The run of the node's kubelet in which the directory was compared with its copies: see [`crate::inventory::run_of`].

@@ -97,6 +97,24 @@ fn the_status_names_a_directory_that_returns_with_later_writes() {
 }
 
 #[test]
+fn a_copy_after_the_chosen_time_stays_a_version_without_an_alarm() {
+    let mut world = running(COPIED);
+    world.back_up(0.0);
+    let (moment, chosen) = (world.now, world.newest(Backup));
+    world.pass(60);
+    world.write();
+    world.copy_to_standby(0.0);
+    let later = world.newest(Standby);
+
+    world.machine("a").directories.clear();
+    world.request(OperationAction::Recover, |spec| (spec.time, spec.replace) = (Some(moment), true));
+    world.settle();
+    world.assert_runs_on("a", &chosen.writes.unwrap());
+    assert_eq!(world.newest(SetAside).writes, later.writes);
+    assert_eq!(survey::problems(&world.facts(), &world.first()), [""; 0]);
+}
+
+#[test]
 fn a_version_opens_nothing_of_another_namespace_without_a_grant() {
     let mut world = running(COPIED);
     let facts = ClusterFacts { backups: world.listing(), ..world.facts() };

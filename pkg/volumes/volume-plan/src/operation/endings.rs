@@ -7,9 +7,11 @@ use client::{Cached as _, EventType, ObjectKey};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::VolumeNodeAffinity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use volume_api::counter::CopyCounter;
 use volume_api::data_report::restore_command;
 use volume_api::excerpt;
 use volume_api::files::RepositoryName;
+use volume_api::inventory::DataRole;
 use volume_api::job::Task;
 use volume_api::operation::{OperationOutcome, OperationResult};
 use volume_api::record::{Beginning, DataFault, OldDirectory};
@@ -94,11 +96,24 @@ pub fn arrive(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> 
         // A scheduler with an old cache may have bound further pods, which would wait for ever.
         let strays = facts.pods_of(volume).into_iter().filter(|pod| !pod.node.is_empty() && pod.node != plan.node);
         effects.extend(strays.filter(|pod| !pod.is_deleting).cloned().map(Effect::DeletePod));
-        effects.push(Effect::change(volume, |volume| record_arrival(facts, volume, &status.id, plan)));
+
+        // A person who names a time or a version gives up the later writes, and so those of the standby copy too.
+        let is_named = operation.spec.time.is_some() || operation.spec.version().is_some();
+        let given_up = last_reported_copy(facts, volume).filter(|_| is_named);
+        effects.push(Effect::change(volume, |volume| {
+            record_arrival(facts, volume, &status.id, plan);
+            volume.record.considered_copy = given_up.or(volume.record.considered_copy);
+        }));
     }
 
     effects.extend(complete(facts, operation, &status));
     effects
+}
+
+/// The counter of the newest standby copy on a node that has reported, whichever version it is of.
+fn last_reported_copy(facts: &ClusterFacts, volume: &LocalVolume) -> Option<CopyCounter> {
+    let copies = facts.held(&volume.name).filter(|(_, held)| matches!(held.role, DataRole::Copy { .. }));
+    copies.filter_map(|(_, held)| held.stamp.as_ref()?.counter).max()
 }
 
 /// From this write on, pods use the new data.
