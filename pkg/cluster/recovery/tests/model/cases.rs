@@ -156,6 +156,11 @@ fn a_dead_disk_counts_like_a_dead_machine() {
     for action in [OperationAction::Promote, OperationAction::Recover] {
         assert!(matches!(world.plan(&spec(action)).unwrap()[1].source, DataSource::Standby { .. }));
     }
+
+    world.request(OperationAction::Promote, |_| ());
+    world.settle();
+    let loss = world.first().record.outcome.unwrap().message;
+    assert!(loss.ends_with("on a are missing, because that node has lost the directory"), "{loss}");
 }
 
 #[test]

@@ -191,6 +191,14 @@ fn writes_lost(
                 format(*time)
             )
         }
+        DataSource::Standby { time }
+            if facts.is_reachable(from) && disks::verdict(facts, volume) == DataVerdict::Missing =>
+        {
+            format!(
+                "Started on {to} from the copy of {}. The later writes on {from} are missing, because that node has lost the directory",
+                format(*time)
+            )
+        }
         DataSource::Standby { time } => {
             let lost = volume.record.loss.as_ref().map_or(String::new(), |loss| format!(" at {}", format(loss.since)));
             format!(
