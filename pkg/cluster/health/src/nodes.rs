@@ -88,7 +88,7 @@ pub async fn check(
     let mut count = NodeCount { total: nodes.len(), with_problems: 0 };
     let mut problems = Vec::new();
     for node in &nodes {
-        let mut own = judge(node);
+        let mut own = judge(node, servers);
         own.extend(wrong_clocks.extract_if(.., |problem| problem.subject == node.name()));
         count.with_problems += usize::from(!own.is_empty());
         problems.extend(own);
@@ -171,9 +171,10 @@ fn cause(condition: &NodeCondition) -> &str {
     condition.message.as_deref().unwrap_or(&condition.type_)
 }
 
-fn judge(node: &Node) -> Vec<Problem> {
+fn judge(node: &Node, servers: &[&str]) -> Vec<Problem> {
     let name = node.name();
-    let unit = if is_server(node) { "coracle" } else { "coracle-agent" };
+    // The Node of a server that has just joined has no label yet.
+    let unit = if is_server(node) || servers.contains(&name) { "coracle" } else { "coracle-agent" };
     let problem = |area: &str, reason: &str, cause: &str, remedy: &str| {
         let remedy = remedy.replace("UNIT", unit).replace("NAME", name);
         Problem::new(area, reason, name, format!("node {name}: {cause}"), &remedy)
@@ -247,9 +248,16 @@ mod tests {
         let mut conditions = vec![json!({"type": "Ready", "status": ready})];
         conditions.extend(others.iter().map(|kind| json!({"type": kind, "status": "True", "message": "cause"})));
         let node = from_value(json!({"metadata": {"name": "a"}, "status": {"conditions": conditions}})).unwrap();
-        let problems = judge(&node);
+        let problems = judge(&node, &[]);
         assert!(problems.iter().all(|it| it.message.starts_with("node a: ") && !it.fails_status), "{problems:?}");
         problems.into_iter().map(|problem| problem.reason).collect()
+    }
+
+    #[test]
+    fn a_remedy_names_the_unit_of_a_server_without_its_label() {
+        let node = from_value(json!({"metadata": {"name": "a"}})).unwrap();
+        assert!(judge(&node, &["a"])[0].remedy.contains("restart coracle`"));
+        assert!(judge(&node, &["b"])[0].remedy.contains("restart coracle-agent`"));
     }
 
     #[test]
@@ -276,17 +284,17 @@ mod tests {
         };
 
         let passed = node("False", "");
-        assert!(checks_off(&passed).is_empty() && judge(&passed[0])[0].remedy.contains("10053"));
+        assert!(checks_off(&passed).is_empty() && judge(&passed[0], &[])[0].remedy.contains("10053"));
 
         let off = node("Unknown", node_faults::CHECK_OFF);
         assert_eq!(
             checks_off(&off),
             ["a: starts of pods, traffic between pods, the pods' way to the API and DNS, the pods' way out (why)"]
         );
-        assert!(matches!(&judge(&off[0])[..], [only] if only.remedy.contains("Open UDP 51820")));
+        assert!(matches!(&judge(&off[0], &[])[..], [only] if only.remedy.contains("Open UDP 51820")));
 
         assert_eq!(
-            judge(&node("Unknown", CHECK_NOT_RUN)[0])[1].message,
+            judge(&node("Unknown", CHECK_NOT_RUN)[0], &[])[1].message,
             "node a: starts of pods cannot be checked: why"
         );
         assert_eq!(checks_off(&[Node::default(), Node::default()]).len(), 1);
