@@ -3,7 +3,6 @@
 #![allow(clippy::disallowed_methods)]
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use component_base::Shutdown;
 use kubelet::{Config, RuntimeChoice, containerd};
@@ -69,6 +68,18 @@ fn logs(name: &str) -> Vec<PathBuf> {
     logs
 }
 
+fn write_manifest(path: &Path, name: &str) {
+    let manifest = serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
+        "hostNetwork": true, "terminationGracePeriodSeconds": 1, "containers": [{"name": "main", "image": "test/busybox:1",
+        "command": ["/bin/sh", "-c", "echo hello $(WHO); exec /bin/busybox sleep 1000"],
+        "env": [{"name": "WHO", "value": "world"}]}]}});
+    std::fs::write(path, manifest.to_string()).expect("written");
+}
+
+fn greeting(name: &str) -> Option<String> {
+    std::fs::read_to_string(logs(name).pop()?).ok().filter(|text| text.contains("stdout F hello world"))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_run_on_a_private_containerd_and_survive_our_restart() {
     if !usable() {
@@ -91,19 +102,11 @@ async fn pods_run_on_a_private_containerd_and_survive_our_restart() {
     config.static_pods_dir = Some(manifests.clone());
 
     let name = format!("t{:08x}", std::process::id());
-    let manifest = serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
-        "hostNetwork": true, "terminationGracePeriodSeconds": 1, "containers": [{"name": "main", "image": "test/busybox:1",
-        "command": ["/bin/sh", "-c", "echo hello $(WHO); exec /bin/busybox sleep 1000"],
-        "env": [{"name": "WHO", "value": "world"}]}]}});
-    std::fs::write(manifests.join("pod.json"), manifest.to_string()).expect("written");
+    write_manifest(&manifests.join("pod.json"), &name);
 
     let first = Shutdown::new();
     let running = tokio::spawn(kubelet::run(config.clone(), first.clone()));
-    let greeted = || {
-        let log = logs(&name).pop()?;
-        std::fs::read_to_string(log).ok().filter(|text| text.contains("stdout F hello world"))
-    };
-    until("the pod's first words", greeted).await;
+    until("the pod's first words", || greeting(&name)).await;
     // containerd 2.1 finds the image of a volume by its id.
     let mut ctr = std::process::Command::new("ctr");
     let names = ctr.arg("--address").arg(options.socket()).args(["--namespace", "k8s.io", "images", "ls"]).output();
@@ -120,12 +123,17 @@ async fn pods_run_on_a_private_containerd_and_survive_our_restart() {
     running.await.expect("no panic").expect("a clean end");
 
     // After a restart of the kubelet, the same containerd and the same container are still running.
+    // The start of another pod shows that the new kubelet has read the manifests.
+    let later = format!("{name}-later");
+    write_manifest(&manifests.join("later.json"), &later);
     let second = Shutdown::new();
     let running = tokio::spawn(kubelet::run(config, second.clone()));
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    until("the later pod's first words", || greeting(&later)).await;
     assert_eq!(logs(&name).len(), 1, "the container was started again");
-    std::fs::remove_file(manifests.join("pod.json")).expect("removed");
-    until("the pod's end", || logs(&name).is_empty().then_some(())).await;
+    for (file, pod) in [("pod.json", &name), ("later.json", &later)] {
+        std::fs::remove_file(manifests.join(file)).expect("removed");
+        until("the pod's end", || logs(pod).is_empty().then_some(())).await;
+    }
     second.trigger();
     running.await.expect("no panic").expect("a clean end");
     containerd::stop(&options).await.expect("stopped");

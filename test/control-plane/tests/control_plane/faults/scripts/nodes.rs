@@ -37,8 +37,7 @@ fn unready_node() -> Script {
     let taint = |effect: &str| json!({ "key": "node.kubernetes.io/not-ready", "effect": effect });
     let unready = json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } });
     Script::new("node-controller")
-        .give(NODES, json!({ "metadata": { "name": "CASE-other" } }))
-        .merge("/api/v1/nodes/CASE-other/status", ready())
+        .give(NODES, json!({ "metadata": { "name": "CASE-other" }, "status": ready()["status"] }))
         .create(NODES, json!({ "metadata": { "name": "CASE", "labels": zone } }))
         .until(NODE, json!({ "spec": { "taints": [taint("NoSchedule")] } }))
         .merge("/api/v1/nodes/CASE/status", unready)
