@@ -92,7 +92,7 @@ fn install(page: &Page, laptop: &Host, hosts: &mut [Host]) -> anyhow::Result<()>
     page.run_all(laptop, "3. Write the playbook", 0..2)?;
     page.run(laptop, RUN, 0)?;
     wait_nodes(&hosts[0].kubectl()?, hosts, 4)?;
-    page.run(laptop, RUN, 1).map(drop)
+    eventually(|| page.run(laptop, RUN, 1)).map(drop)
 }
 
 /// The new setting concerns only the servers.
