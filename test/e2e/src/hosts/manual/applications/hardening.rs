@@ -22,8 +22,13 @@ pub fn followed() -> anyhow::Result<()> {
         let (server, agent) = (&hosts[0], &hosts[1]);
         let nodes = format!("{}, {}", server.address, agent.address);
         let machines = [("NODES", &*nodes), ("ADMINS", GATEWAY), ("ADDRESS", &server.address)];
-        let names =
-            [("NAMESPACE", "default"), ("SERVICE", "web"), ("PORT", "8080"), ("OLD_KUBECONFIG", OLD_KUBECONFIG)];
+        let names = [
+            ("TRUSTED", "default"),
+            ("NAMESPACE", "default"),
+            ("SERVICE", "web"),
+            ("PORT", "8080"),
+            ("OLD_KUBECONFIG", OLD_KUBECONFIG),
+        ];
         let guide = Page::read("docs/hardening.md", &[&machines[..], &names].concat())?;
 
         close_ports(&guide, hosts, &visitor)?;
