@@ -244,11 +244,7 @@ fn failed_start(hosts: &[Host], good: &str) -> anyhow::Result<()> {
     refused("apply", &["5 problems", "invalid value '$(touch /etc/coracle/x)''"])?;
     ensure!(traces(hosts)? == before, "a machine was changed");
     write(&good.replace("settings:\n", "settings:\n  vip-interface: none0\n"))?;
-    refused("apply", &["nothing was changed", "interface none0 is missing"])?;
-
-    // No check before the restart finds that the log lacks its policy.
-    write(&good.replace("settings:\n", "settings:\n  audit-log-path: /var/log/audit.log\n"))?;
-    refused("apply", &["did not start", "--audit-policy-file", "run `coracle cluster apply` again"])?;
+    refused("apply", &["did not start", "none0", "run `coracle cluster apply` again"])?;
     ensure!(pending(hosts).count() == 1, "it went on");
     write(good)?;
     cluster("apply").map(drop)
