@@ -242,8 +242,12 @@ fn failed_start(hosts: &[Host], good: &str) -> anyhow::Result<()> {
     let before = traces(hosts)?;
     write(&good.replace("settings:\n", "settings:\n  max-pods: $(touch /etc/coracle/x)'\n"))?;
     refused("apply", &["5 problems", "invalid value '$(touch /etc/coracle/x)''"])?;
-    ensure!(traces(hosts)? == before, "a machine was changed");
     write(&good.replace("settings:\n", "settings:\n  vip-interface: none0\n"))?;
+    refused("apply", &["nothing was changed", "none0"])?;
+    ensure!(traces(hosts)? == before, "a machine was changed");
+
+    // Root seems allowed to write there, so only the start finds this mistake.
+    write(&good.replace("settings:\n", "settings:\n  write-kubeconfig: /proc/none0/kubeconfig\n"))?;
     refused("apply", &["did not start", "none0", "run `coracle cluster apply` again"])?;
     ensure!(pending(hosts).count() == 1, "it went on");
     write(good)?;
