@@ -28,15 +28,18 @@ profile_obstacle() {
 }
 
 # Writes the counts of all phases into one file, and the used functions in the order of the phases that first ran them.
+# It passes over damaged files: a node kills a worker on volumes once it has the result, often while that writes its counts.
 merge_profiles() {
     local profdata phase
     profdata=$(find_profdata)
     for phase in "$profiles"/phases/*; do
-        "$profdata" merge --sparse --output "$profiles/phase.profdata" "$phase"
+        "$profdata" merge --failure-mode=all --sparse --output "$profiles/phase.profdata" "$phase"
         # A function that is local to its crate has the name of its file and a semicolon in front.
         "$profdata" show --covered "$profiles/phase.profdata" | sed 's/.*;//' | LC_ALL=C sort
     done | awk '!seen[$0]++' >"$profiles/order.txt"
-    "$profdata" merge --output "$profiles/counts.profdata" "$profiles"/phases/*
+    "$profdata" merge --failure-mode=all --output "$profiles/counts.profdata" "$profiles"/phases/*
+    # They take several gigabytes.
+    rm -r "$profiles/phases"
 }
 
 # Builds Coracle twice, with the training in between, and prints its path.
@@ -44,7 +47,8 @@ build_with_profile() (
     # A command substitution turns this off.
     set -e
     say "building a binary that counts its branches"
-    counting=$(CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/instrumented PROFILE_FLAGS="-C profile-generate=$profiles/raw" build_release coracle)
+    # Each process has its own directory, so that a killed one cannot damage the counts of a server.
+    counting=$(CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/instrumented PROFILE_FLAGS="-C profile-generate=$profiles/raw/%p" build_release coracle)
 
     rm -rf "$profiles"
     hack/training/run "$counting" "$profiles" >&2
