@@ -1,6 +1,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -91,6 +91,8 @@ pub struct Store {
     keys: AtomicU64,
     feed: WatchFeed,
     limits: HistoryLimits,
+    /// A further limit of the ring's memory, which can change: see [`Self::limit_history`].
+    history_bytes_max: AtomicUsize,
 }
 
 pub(crate) struct StoreState {
@@ -129,6 +131,7 @@ impl Store {
             keys: AtomicU64::new(0),
             feed: WatchFeed::default(),
             limits,
+            history_bytes_max: AtomicUsize::new(usize::MAX),
         })
     }
 
@@ -186,10 +189,16 @@ impl Store {
         TransactionOutcome::Committed(events)
     }
 
+    /// Keeps the history within this size too, in place of that of an earlier call. The excess goes step by step.
+    pub fn limit_history(&self, bytes: usize) {
+        self.history_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
     /// Discards what exceeds the limits, a few events and nodes per write, so that no single write is slow. Returns false
     /// if there were none.
     pub(crate) fn compact(&self, state: &mut StoreState, now: Instant) -> bool {
         let HistoryLimits { ring_bytes_max, ring_age_max, .. } = self.limits;
+        let ring_bytes_max = ring_bytes_max.min(self.history_bytes_max.load(Ordering::Relaxed));
         let nodes = state.garbage.free(NODES_A_STEP);
         let events =
             (0..EVENTS_A_STEP).take_while(|_| state.ring.pop_excess(ring_bytes_max, ring_age_max, now)).count();

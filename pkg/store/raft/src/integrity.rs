@@ -63,7 +63,8 @@ impl MemberCore {
         });
         let states = futures::future::join_all(asked).await;
         let others = states.iter().filter(|(member, _)| member.id != self.identity.id());
-        self.quota.note_others(others.map(|(member, report)| (member.id, report.as_ref().map(|it| it.capacity_bytes))));
+        let capacities = others.map(|(member, report)| (member.id, report.as_ref().map(|it| it.capacity_bytes)));
+        self.quota.note_others(&self.store, capacities);
         let found = compare(self.identity.id(), &states);
         self.integrity_state.note(|known| {
             let damaged = known.damaged.take();

@@ -104,6 +104,7 @@ pub use messages::AskError;
 pub use node::Node;
 pub use packet_loss::PacketLoss;
 pub use peer::{Member, PEER_SERVER_NAME, PeerConfig};
+pub use quota::HISTORY_SHARE;
 pub use timeline::OutdatedServer;
 pub use timing::Timing;
 pub use verdict::Verdict;

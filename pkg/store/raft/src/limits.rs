@@ -21,7 +21,7 @@ pub(crate) async fn keep_limits_known(core: Arc<MemberCore>) {
         changes.mark_unchanged();
         let others = core.nodes().into_keys().filter(|id| *id != core.identity.id());
         let limits = join_all(others.map(async |id| (id, limit_of(&core, id).await))).await;
-        core.quota.note_others(limits);
+        core.quota.note_others(&core.store, limits);
 
         sleep(PAUSE).await;
         tokio::select! {

@@ -22,6 +22,8 @@ const SMALL_BYTES: usize = 4 << 10;
 /// comes from the memory of 1,500 small Deployments with their Services and Ingresses.
 const OBJECT_BYTES: u64 = 3 << 10;
 const WARNING_PERCENT: u64 = 80;
+/// The most that the history may take, as a fraction of the limit. It counts against the limit, and must not use it up.
+pub const HISTORY_SHARE: u64 = 8;
 
 /// The limit, and whether it was reached.
 #[derive(Debug, Default)]
@@ -46,7 +48,7 @@ impl StoreQuota {
     pub(crate) fn new(configured: u64, capacity: Option<u64>, exempt: Vec<Bytes>) -> Self {
         let own_capacity = capacity.unwrap_or(0);
         let quota = Self { configured, own_capacity, exempt, ..Self::default() };
-        quota.note_others([]);
+        quota.take_smallest(&BTreeMap::new());
         quota
     }
 
@@ -56,17 +58,28 @@ impl StoreQuota {
     }
 
     /// Takes the capacities of all other members. One that has not answered keeps its earlier capacity.
-    pub(crate) fn note_others(&self, capacities: impl IntoIterator<Item = (u64, Option<u64>)>) {
+    ///
+    /// The history follows the smallest one, or that of a large leader would fill the limit.
+    pub(crate) fn note_others(&self, store: &Store, capacities: impl IntoIterator<Item = (u64, Option<u64>)>) {
         let mut others = self.others.lock();
         let known = |(id, capacity): (u64, Option<u64>)| Some((id, capacity.or(others.get(&id).copied())?));
         *others = capacities.into_iter().filter_map(known).collect();
 
+        let smallest = self.take_smallest(&others);
+        if self.configured > 0 {
+            store.limit_history(usize::try_from(smallest / HISTORY_SHARE).unwrap_or(usize::MAX));
+        }
+    }
+
+    /// Makes the smallest of these capacities and our own the limit, and returns it.
+    fn take_smallest(&self, others: &BTreeMap<u64, u64>) -> u64 {
         let all = others.values().chain([&self.own_capacity]).copied();
         let smallest = all.filter(|capacity| *capacity > 0).min().unwrap_or(u64::MAX);
         if self.capacity.swap(smallest, Ordering::Relaxed) != smallest {
             self.ends_at.store(0, Ordering::Relaxed);
             self.reserve_start.store(u64::MAX, Ordering::Relaxed);
         }
+        smallest
     }
 
     /// How many bytes the state may have with its present number of objects; 0 for no limit.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use apimachinery::watch::StoreStart;
 use bytes::Bytes;
 use mvcc::{Operation, Precondition, Revision, Store, Transaction, WatchFilter};
-use raft::{Node, OpenError, PeerConfig, Timing};
+use raft::{HISTORY_SHARE, Node, OpenError, PeerConfig, Timing};
 
 use crate::{
     CompanionWrite, Encryption, ListOptions, ListRevision, NewObject, StorageError, StoredAttributes, StoredObject,
@@ -78,10 +78,9 @@ impl Config {
     }
 }
 
-/// Memory for the history. It counts against the quota, and must not use it up.
+/// Memory for the history. The store lowers it when it learns of a smaller server.
 fn history_bytes(config: &Config) -> usize {
-    const SHARE: u64 = 8;
-    match config.quota_bytes.min(config.memory.map_or(u64::MAX, MemberMemory::capacity)) / SHARE {
+    match config.quota_bytes.min(config.memory.map_or(u64::MAX, MemberMemory::capacity)) / HISTORY_SHARE {
         0 => config.history_bytes_max,
         share => config.history_bytes_max.min(usize::try_from(share).unwrap_or(usize::MAX)),
     }

@@ -140,9 +140,26 @@ fn the_smallest_member_decides_until_it_has_grown_or_left() {
         (&[(2, Some(used))], false),
         (&[], true),
     ] {
-        quota.note_others(others.iter().copied());
+        quota.note_others(&store, others.iter().copied());
         let admitted = quota.admit(&store, &creation);
         assert_eq!(admitted.is_ok(), is_admitted, "{others:?}");
         assert!(admitted.err().is_none_or(|why| why.contains("memory of the smallest server")));
     }
+}
+
+#[test]
+fn the_history_of_a_large_member_does_not_fill_the_limit_of_a_small_one() {
+    const SMALLEST: u64 = 1 << 20;
+    let store = Store::new(HistoryLimits::default());
+    let quota = StoreQuota::new(1 << 30, Some(1 << 30), Vec::new());
+    let update_often = || (0..200).all(|_| write(&quota, &store, put("/k/1", 10_000)));
+
+    quota.note_others(&store, [(2, Some(SMALLEST))]);
+    assert!(update_often());
+    assert!(!quota.alarm(&store) && !quota.is_almost_full(&store));
+    assert!(write(&quota, &store, put("/k/new", 10_000)));
+
+    quota.note_others(&store, []);
+    assert!(update_often());
+    assert!(store.used_bytes() > SMALLEST, "the history grows again when the small member has left");
 }
