@@ -21,7 +21,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The image's Debian is unpacked in a chroot with mounts. The training runs pods, whose layers cannot lie on an overlay.
       options: --privileged --volume /var/lib/coracle-dev
     timeout-minutes: 120

@@ -73,7 +73,7 @@ need_scenario_packages() {
 }
 
 need_rust() {
-    command -v cargo >/dev/null 2>&1 || die "cargo is not on PATH. Install Rust 1.95 or newer: https://rustup.rs"
+    command -v cargo >/dev/null 2>&1 || die "cargo is not on PATH. Install Rust 1.100 or newer: https://rustup.rs"
 }
 
 # Prints the architecture of this machine, by the name that Debian and container images have for it.
@@ -111,19 +111,10 @@ need_emulation() {
     cat /usr/lib/binfmt.d/qemu-aarch64.conf >$formats/register
 }
 
-# rustc_for TARGET: prints a compiler that has the standard library of the target: the usual one, or else Debian's.
-# A compiler reads only the library that was built with it.
-rustc_for() {
-    local rustc
-    for rustc in "${RUSTC:-rustc}" /usr/bin/rustc; do
-        compgen -G "$("$rustc" --print target-libdir --target "$1" 2>/dev/null)/libstd-*.rlib" >/dev/null || continue
-        echo "$rustc"
-        return
-    done
-    die "no Rust compiler here has the standard library for $1. With rustup, run:
-    rustup target add $1
-Without it, on Debian 12:
-    sudo dpkg --add-architecture arm64 && sudo apt-get update && sudo apt-get install rustc-web libstd-rust-web-dev:arm64"
+# need_rust_target TARGET: fails if the compiler lacks the standard library of the target.
+need_rust_target() {
+    compgen -G "$("${RUSTC:-rustc}" --print target-libdir --target "$1" 2>/dev/null)/libstd-*.rlib" >/dev/null ||
+        die "Rust has no standard library for $1 here. Run: rustup target add $1"
 }
 
 # What the files of a release are made of, besides the manual.
@@ -136,11 +127,11 @@ build_release() (
     architecture=${2:-$(host_architecture)}
     target=$(rust_target "$architecture")
     if [ "$architecture" != "$(host_architecture)" ]; then
-        RUSTC=$(rustc_for "$target") || exit
+        need_rust_target "$target"
         need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu
         need_file /usr/aarch64-linux-gnu/lib/libc.a libc6-dev-arm64-cross
         install_missing
-        export RUSTC CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+        export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
     fi
     # Static, so that it runs on every distribution.
     export RUSTFLAGS="-C target-feature=+crt-static ${PROFILE_FLAGS:-}"

@@ -4,8 +4,8 @@ runs:
   using: composite
   steps:
     - run: |
-        rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt
-        rustup default 1.95
+        rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt
+        rustup default 1.100
       shell: bash
     - uses: mamba-org/setup-micromamba@v2
       with:

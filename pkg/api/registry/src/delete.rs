@@ -93,7 +93,7 @@ impl Registry {
         query: &ListQuery,
         options: &DeleteOptions,
     ) -> Result<ListPage, ListError> {
-        let scope = Some(call.namespace).filter(|_| call.resource.namespaced && !call.namespace.is_empty());
+        let scope = (call.resource.namespaced && !call.namespace.is_empty()).then_some(call.namespace);
         self.reach_list(query).await?;
         let page = self.list(call.resource, scope, query)?;
         let options = &DeleteOptions { is_of_collection: true, ..options.clone() };

@@ -92,7 +92,7 @@ impl<'a> JsonCursor<'a> {
 
     /// Moves past an object. `each` gets the name of each field, and must move past its value.
     pub fn fields(&mut self, mut each: impl FnMut(&mut Self, &'a [u8]) -> Option<()>) -> Option<()> {
-        self.sequence([b'{', b'}'], |cursor| {
+        self.sequence(*b"{}", |cursor| {
             let name = cursor.name()?;
             each(cursor, name)
         })
@@ -100,7 +100,7 @@ impl<'a> JsonCursor<'a> {
 
     /// Moves past a list. `each` must move past one item.
     pub fn items(&mut self, each: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
-        self.sequence([b'[', b']'], each)
+        self.sequence(*b"[]", each)
     }
 
     fn sequence(&mut self, [open, close]: [u8; 2], mut each: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {

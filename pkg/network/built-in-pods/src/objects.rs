@@ -64,7 +64,7 @@ pub fn maintain(objects: PartObjects) -> BoxFuture<'static, Result<(), kube::Err
             node_port: node_dns_port,
             awaited: &awaited_policies,
         };
-        let mut earlier = Some(earlier).filter(|_| part == BuiltInPart::Dns && sets.store().is_empty());
+        let mut earlier = (part == BuiltInPart::Dns && sets.store().is_empty()).then_some(earlier);
 
         let client = informers.client();
         loop {

@@ -136,7 +136,8 @@ fn from_right<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<It
 fn parameter<'a>(element: &'a str, wanted: &str) -> Option<&'a str> {
     let pairs = element.split(';').filter_map(|pair| pair.trim().split_once('='));
     let mut values = pairs.filter(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value);
-    Some(values.next()?.trim_matches('"')).filter(|_| values.next().is_none())
+    let value = values.next()?.trim_matches('"');
+    values.next().is_none().then_some(value)
 }
 
 /// Reads an address with or without brackets and a port.

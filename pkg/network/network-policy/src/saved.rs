@@ -107,7 +107,10 @@ impl PolicyFile {
             (line.namespaces, line.deleted.namespaces) = take_changes(store, &mut self.changed_namespaces, is_whole);
         }
 
-        let mut before = Some(std::mem::take(&mut self.pods)).filter(|_| !is_whole).unwrap_or_default();
+        if is_whole {
+            self.pods.clear();
+        }
+        let mut before = std::mem::take(&mut self.pods);
         for pod in pods {
             let (uid, version) = (&pod.metadata.uid, &pod.metadata.resource_version);
             // The pods that stand for gateways have no version.

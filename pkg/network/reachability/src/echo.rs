@@ -99,8 +99,8 @@ impl EchoSocket {
 
 /// The Internet checksum of RFC 1071. An odd last byte must be zero.
 fn checksum(message: &[u8]) -> u16 {
-    !message.chunks_exact(2).fold(0_u16, |sum, pair| {
-        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes([pair[0], pair[1]]));
+    !message.as_chunks().0.iter().fold(0_u16, |sum, pair| {
+        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*pair));
         sum + u16::from(carry)
     })
 }

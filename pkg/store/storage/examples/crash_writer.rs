@@ -21,7 +21,7 @@ async fn main() {
             let store = store.clone();
             let life = life.clone();
             tokio::spawn(async move {
-                for number in 0_u64.. {
+                for number in 0..u64::MAX {
                     let name = format!("{life}-{caller}-{number}");
                     let tree = json!({"metadata": {"name": name}, "data": "x".repeat(300)});
                     let key = format!("/registry/core/pods/default/{name}");

@@ -291,7 +291,7 @@ async fn a_flood_of_reset_streams_closes_the_connection() {
     let settings: Vec<(u16, u32)> = frames
         .iter()
         .filter(|(kind, payload)| *kind == setting_frame && !payload.is_empty())
-        .flat_map(|(_, payload)| payload.chunks_exact(6))
+        .flat_map(|(_, payload)| payload.as_chunks::<6>().0)
         .map(|entry| {
             let number = u16::from_be_bytes([entry[0], entry[1]]);
             (number, u32::from_be_bytes([entry[2], entry[3], entry[4], entry[5]]))

@@ -259,7 +259,11 @@ impl CopiedObject {
 
     /// The object in a form in which it cannot harm the original, if it has one.
     fn harmless_object(&self) -> Option<Value> {
-        let mut object = Some(&self.object).filter(|_| !self.is_left_out())?.clone();
+        if self.is_left_out() {
+            return None;
+        }
+
+        let mut object = self.object.clone();
         if !self.hazards.is_empty() {
             if let Some(patch) = switch::stop_patch_with(&object, STOPPED) {
                 apimachinery::patch::merge_patch(&mut object, &patch).ok()?;

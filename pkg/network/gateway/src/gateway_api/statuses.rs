@@ -213,7 +213,7 @@ fn listener_conditions(
     let not_programmed = ConditionFault::new("Invalid", "the other conditions say why");
     let mut wanted = vec![
         DesiredCondition::unless("Accepted", fault),
-        DesiredCondition::unless("Programmed", Some(&not_programmed).filter(|_| !is_programmed)),
+        DesiredCondition::unless("Programmed", (!is_programmed).then_some(&not_programmed)),
         DesiredCondition::unless("ResolvedRefs", listener.unresolved.as_ref()),
         match &listener.conflict {
             Some(conflict) => DesiredCondition { is_true: true, ..DesiredCondition::is_not("Conflicted", conflict) },

@@ -260,8 +260,7 @@ struct ProbeWorker {
 
 impl ProbeWorker {
     async fn run(self, age: Duration) {
-        let seconds =
-            |value: Option<i32>, default: u64| value.and_then(|v| u64::try_from(v).ok()).map_or(default, |v| v);
+        let seconds = |value: Option<i32>, default: u64| value.and_then(|v| u64::try_from(v).ok()).unwrap_or(default);
         let delay = Duration::from_secs(seconds(self.probe.initial_delay_seconds, 0));
         let period = Duration::from_secs(seconds(self.probe.period_seconds, 10).max(1));
         let timeout = Duration::from_secs(seconds(self.probe.timeout_seconds, 1).max(1));
@@ -334,7 +333,8 @@ impl ProbeWorker {
         if was_frozen() {
             return None;
         }
-        Some(self.attempt(timeout).await).filter(|_| !was_frozen())
+        let outcome = self.attempt(timeout).await;
+        (!was_frozen()).then_some(outcome)
     }
 
     async fn attempt(&self, timeout: Duration) -> ProbeOutcome {

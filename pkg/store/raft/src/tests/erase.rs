@@ -50,7 +50,7 @@ async fn a_member_whose_disk_is_the_slowest_erases_its_history() {
 async fn members_erase_again_and_again_during_writes_and_restart_with_all_data() {
     let mut cluster = Cluster::of(3).await;
     let writing = async {
-        for n in 0_u64.. {
+        for n in 0..u64::MAX {
             written(&cluster.nodes[&(1 + n % 3)], &format!("other-{n}")).await;
         }
     };

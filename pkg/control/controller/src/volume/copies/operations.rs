@@ -188,7 +188,7 @@ impl VolumeCopyController {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             if seen.changed().await.is_err() {
-                return std::future::pending().await;
+                std::future::pending::<()>().await;
             }
 
             let progress = Some(seen.borrow_and_update().clone());
