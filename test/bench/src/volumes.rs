@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use e2e::host::{binary, shell};
 use e2e::hosts::{self, Host};
 use hyper::Method;
-use rand::RngCore as _;
+use rand::Rng as _;
 
 use crate::drive::percentiles;
 use crate::node::proc_field;

@@ -13,7 +13,7 @@ use histories::watch;
 use hyper::Method;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use testkit::Wait;
 use tokio::time::sleep;
 

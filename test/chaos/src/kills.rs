@@ -10,7 +10,7 @@ use histories::client::value_of;
 use histories::watch::{self, Change, Watcher};
 use hyper::Method;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use testkit::Wait;
 use tokio::time::sleep;
 

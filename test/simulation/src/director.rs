@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use futures::future::try_join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use simulated_kernel::Control;
 use tokio::time::timeout;
 

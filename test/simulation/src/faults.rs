@@ -8,7 +8,7 @@ use anyhow::Result;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, TryStreamExt as _};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rustix::process::Signal;
 use simulated_kernel::{Hardware, Order, Trap};
 use tokio::time::sleep;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use crate::kinds::Fault;
@@ -55,7 +55,7 @@ impl Round {
         let mut random = seeded((seed, "kinds"));
         let count = random.random_range(1..=5);
         let mut faults = vec![Fault::Settings, Fault::Rotation, Fault::LostNode, Fault::Replacement];
-        faults.extend(Fault::short().choose_multiple(&mut random, count));
+        faults.extend(Fault::short().sample(&mut random, count));
         Self { faults, act: None, duration: LONG_ROUND }
     }
 
@@ -64,7 +64,7 @@ impl Round {
         let mut random = seeded((seed, act));
         let count = random.random_range(0..=2);
         faults.push(Fault::PowerCut);
-        faults.extend(Fault::short().choose_multiple(&mut random, count));
+        faults.extend(Fault::short().sample(&mut random, count));
         Self::with(act, faults)
     }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Random numbers that depend on nothing but the key. So a change of the product keeps the faults of a seed.
 pub fn seeded(key: impl Hash) -> StdRng {

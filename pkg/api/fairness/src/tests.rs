@@ -1,6 +1,6 @@
 use apimachinery::UserInfo;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
 use super::queues::QueuingConfig;

@@ -173,7 +173,7 @@ impl ContinueToken {
 /// Decodes unpadded URL-safe base64. The error is the position of the first invalid byte.
 fn decode_base64(text: &str) -> Result<Vec<u8>, usize> {
     URL_SAFE_NO_PAD.decode(text).map_err(|error| match error {
-        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
         _ => text.len(),
     })
 }

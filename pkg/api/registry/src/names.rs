@@ -1,6 +1,6 @@
 //! Generated names: the prefix and five random characters.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 /// No vowels, so that no words appear, and no characters that look alike.
 const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";

@@ -315,7 +315,7 @@ fn canonical_base64(text: &mut String) -> Result<(), String> {
     let engine = base64::engine::general_purpose::STANDARD;
     match engine.decode(text.as_bytes()) {
         Ok(_) => Ok(()),
-        Err(base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _)) => {
+        Err(base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol { offset: at, .. }) => {
             Err(format!("illegal base64 data at input byte {at}"))
         }
         Err(_) => Err(format!("illegal base64 data at input byte {}", text.len() / 4 * 4)),

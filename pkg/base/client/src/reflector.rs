@@ -21,7 +21,7 @@ use http::{HeaderMap, Request, Response, header};
 use http_body_util::BodyExt as _;
 use kube::Client;
 use kube::client::Body;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;

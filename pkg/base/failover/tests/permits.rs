@@ -11,7 +11,7 @@ use failover::permit::protocol::{
 };
 use failover::permit::{FencingMethod, PermitRecord, PermitState};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 const POD: &str = "pod";
 const TICK: Duration = Duration::from_millis(100);

@@ -14,7 +14,7 @@ pub fn is_different(imported: &Value, existing: &Value) -> bool {
 
 /// Changes with the contents and the labels of an object.
 pub fn digest(object: &Value) -> String {
-    format!("{:.32x}", Sha256::digest(format!("{}{}", contents(object), object["metadata"]["labels"])))
+    hex::encode(&Sha256::digest(format!("{}{}", contents(object), object["metadata"]["labels"]))[..16])
 }
 
 fn contents(object: &Value) -> Value {

@@ -33,7 +33,7 @@ pub async fn update(
     file: &str,
     change: &(dyn Fn(&mut ManifestHistory) + Sync),
 ) -> Result<HistoryUpdate, kube::Error> {
-    let name = format!("coracle-manifest-{:.20x}", Sha256::digest(file));
+    let name = format!("coracle-manifest-{}", hex::encode(&Sha256::digest(file)[..10]));
     let path = format!("{SECRETS}/{name}");
     let mut conflicts = 0;
     loop {

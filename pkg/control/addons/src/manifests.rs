@@ -166,7 +166,7 @@ async fn attempt(
     last: Option<ApplyAttempt>,
 ) -> ApplyAttempt {
     let bytes = files::read(file);
-    let hash = format!("{:x}", Sha256::digest(bytes.as_deref().unwrap_or_default()));
+    let hash = hex::encode(Sha256::digest(bytes.as_deref().unwrap_or_default()));
     let last = last.unwrap_or_default();
     if last.hash == hash && last.round == round && last.problem.is_none() {
         return last;

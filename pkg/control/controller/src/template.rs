@@ -3,7 +3,7 @@
 use component_base::hash::fnv32a;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::Value;
 
 /// The characters of upstream's random names, from which no words can be formed.

@@ -177,7 +177,7 @@ impl LossMeter {
 #[cfg(test)]
 pub(crate) mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::detector::ROUND;

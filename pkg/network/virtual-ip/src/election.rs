@@ -233,7 +233,7 @@ fn summary_of<'a>(servers: impl Iterator<Item = &'a Heartbeat>) -> Option<Cluste
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::precedence::ClusterUse;

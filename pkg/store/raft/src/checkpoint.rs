@@ -315,7 +315,7 @@ fn commit(
     transaction.set_quick_repair(true);
     fill(&mut transaction.open_table(OBJECTS)?)?;
     if let Some((meta, state)) = whole {
-        let bytes = postcard::to_allocvec(meta).map_err(|error| damaged(&error))?;
+        let bytes = postcard::to_vec(meta).map_err(|error| damaged(&error))?;
         let seal = seal(&bytes, state.digest(), state.len() as u64);
         let mut table = transaction.open_table(META)?;
         table.insert(STATE, &*bytes)?;

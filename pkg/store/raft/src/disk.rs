@@ -144,23 +144,23 @@ impl DiskFile for File {
 pub(crate) struct RedbFile(pub(crate) Arc<dyn DiskFile>);
 
 impl redb::StorageBackend for RedbFile {
-    fn len(&self) -> Result<u64, io::Error> {
-        self.0.len()
+    fn len(&self) -> Result<u64, redb::BackendError> {
+        Ok(self.0.len()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
-        self.0.read_at(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
+        Ok(self.0.read_at(offset, out)?)
     }
 
-    fn set_len(&self, length: u64) -> Result<(), io::Error> {
-        self.0.set_len(length)
+    fn set_len(&self, length: u64) -> Result<(), redb::BackendError> {
+        Ok(self.0.set_len(length)?)
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
-        self.0.sync_data()
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
+        Ok(self.0.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
-        self.0.write_at(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
+        Ok(self.0.write_at(offset, data)?)
     }
 }

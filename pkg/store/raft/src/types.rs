@@ -116,13 +116,13 @@ mod tests {
 
     #[test]
     fn a_member_from_before_there_were_names_is_read() {
-        let old = postcard::to_allocvec(&openraft::impls::BasicNode::new("10.0.0.1:6444")).unwrap();
+        let old = postcard::to_vec(&openraft::impls::BasicNode::new("10.0.0.1:6444")).unwrap();
         let read: PeerNode = postcard::from_bytes(&old).unwrap();
         assert_eq!(read, PeerNode { name: String::new(), address: "10.0.0.1:6444".to_owned(), non_voting: false });
-        assert_eq!(postcard::to_allocvec(&read).unwrap(), old);
+        assert_eq!(postcard::to_vec(&read).unwrap(), old);
         for (name, address) in [("a", "b:1"), ("a", ""), ("", "")] {
             let node = PeerNode { name: name.to_owned(), address: address.to_owned(), non_voting: false };
-            let bytes = postcard::to_allocvec(&node).unwrap();
+            let bytes = postcard::to_vec(&node).unwrap();
             assert_eq!(postcard::from_bytes::<PeerNode>(&bytes).unwrap(), node);
         }
     }

@@ -4,7 +4,7 @@ use sha2::{Digest as _, Sha256};
 
 /// The name of the VolumeAttachment of a volume on a node.
 pub fn attachment(driver: &str, handle: &str, node: &str) -> String {
-    format!("csi-{:x}", Sha256::digest(format!("{handle}{driver}{node}")))
+    format!("csi-{}", hex::encode(Sha256::digest(format!("{handle}{driver}{node}"))))
 }
 
 /// The name of a volume in a Node's status.

@@ -43,7 +43,7 @@ impl ManifestWriter {
         self.manifest.entries += 1;
         self.manifest.bytes += if entry.stamp.is_file() { entry.stamp.size } else { 0 };
         let place = &self.manifest.place;
-        let record = postcard::to_allocvec(entry).map_err(io::Error::other).at("write to", place)?;
+        let record = postcard::to_vec(entry).map_err(io::Error::other).at("write to", place)?;
         let length = record.len().to_ne_bytes();
         self.room.take_bytes(length.len() + record.len())?;
         self.buffer.write_all(&length).and_then(|()| self.buffer.write_all(&record)).at("write to", place)

@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime};
 
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
-use rand::{Rng as _, RngCore as _, SeedableRng as _};
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use rustix::fs::{CWD, RenameFlags, XattrFlags};
 use volume_api::files::{FileAction, FileError, FileKind, FileRequest, FileResult};
 use volume_api::job::{
@@ -49,8 +49,7 @@ impl RepositoryFiles for FailingFiles {
             return Ok(Default::default());
         }
 
-        let take_one =
-            || self.packs_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let take_one = || self.packs_left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if request.kind == FileKind::Pack
             && !matches!(request.action, FileAction::List | FileAction::Remove)
             && take_one().is_err()

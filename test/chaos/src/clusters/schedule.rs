@@ -5,7 +5,7 @@ use std::ops::Range;
 use e2e::hosts::application::{NAMES, SERVERS};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::machines::{Fault, Step};
 

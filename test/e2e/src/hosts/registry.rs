@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use digest_io::IoWrapper;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -113,9 +114,9 @@ impl Image {
 
 /// Moves a file into a layout, and returns its descriptor.
 fn add_blob(layout: &Path, file: &Path, kind: &str) -> io::Result<Value> {
-    let mut hash = Sha256::new();
+    let mut hash = IoWrapper(Sha256::new());
     let size = io::copy(&mut File::open(file)?, &mut hash)?;
-    let digest = format!("{:x}", hash.finalize());
+    let digest = hex::encode(hash.0.finalize());
     fs::rename(file, layout.join("blobs/sha256").join(&digest))?;
     Ok(
         json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": format!("sha256:{digest}"), "size": size}),

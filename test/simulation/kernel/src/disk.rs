@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
-use rand::Rng;
+use rand::RngExt;
 
 const SECTOR: u64 = 512;
 
@@ -77,7 +77,7 @@ impl UnsyncedWrites {
 
     /// Each sector is left as it was after any number of its writes. A file whose end is lost may also get its former length.
     /// Returns whether anything is lost.
-    pub fn cut_power(&mut self, random: &mut impl Rng) -> io::Result<bool> {
+    pub fn cut_power(&mut self, random: &mut impl RngExt) -> io::Result<bool> {
         let mut has_lost = false;
         let loss = [1.0, 1.0, 0.5, 0.1, 0.0][random.random_range(0..5)];
         // For a sector that has kept a write, all earlier ones count too.

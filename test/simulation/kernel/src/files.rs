@@ -4,7 +4,7 @@ use std::ffi::c_long;
 use std::io::Seek as _;
 use std::os::unix::fs::MetadataExt as _;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rustix::fs::{OFlags, RenameFlags};
 use rustix::io::Errno;
 

@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rustix::io::Errno;
 
 use crate::error::Result;
@@ -35,7 +35,7 @@ const OUTBOX_PACKETS_MAX: usize = 256;
 pub(crate) static PLUG: [u8; 96 << 10] = [0; 96 << 10];
 
 /// Between half and twice the usual time, and now and then ten times that.
-pub(crate) fn around(usual: Duration, random: &mut impl Rng) -> Duration {
+pub(crate) fn around(usual: Duration, random: &mut impl RngExt) -> Duration {
     usual.mul_f64(random.random_range(0.5..2.0)) * if random.random_ratio(1, 200) { 10 } else { 1 }
 }
 
@@ -204,7 +204,7 @@ impl Network {
         &mut self,
         machines: &[Machine],
         now: Duration,
-        random: &mut impl Rng,
+        random: &mut impl RngExt,
         journal: &mut Journal,
     ) -> Result<bool> {
         self.link.collect(machines, now, journal)?;

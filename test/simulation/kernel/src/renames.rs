@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rand::Rng;
+use rand::RngExt;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::disk::SyncScope;
@@ -78,7 +78,7 @@ impl UnsyncedRenames {
     }
 
     /// Undoes any number of the newest renames, and returns whether there was one.
-    pub fn cut_power(&mut self, random: &mut impl Rng) -> bool {
+    pub fn cut_power(&mut self, random: &mut impl RngExt) -> bool {
         let renames = std::mem::take(&mut self.renames);
         let kept = if random.random() { 0 } else { random.random_range(0..=renames.len()) };
         renames[kept..].iter().rev().filter(|rename| rename.undo().is_ok()).count() > 0

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rustix::io::Errno;
 use rustix::process::Signal;
 
@@ -84,7 +84,7 @@ impl WaitingThreads {
         self.0.values_mut().filter(move |thread| thread.process == process)
     }
 
-    pub fn choose(&mut self, machines: &[Machine], now: Duration, random: &mut impl Rng) -> io::Result<Choice> {
+    pub fn choose(&mut self, machines: &[Machine], now: Duration, random: &mut impl RngExt) -> io::Result<Choice> {
         let is_awake = |thread: &&Thread| !machines[usize::from(thread.machine.0)].hardware.is_paused;
         let mut files = Vec::new();
         for thread in self.0.values().filter(is_awake) {

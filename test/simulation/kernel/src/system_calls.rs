@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, RngCore as _};
+use rand::{Rng as _, RngExt as _};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::process::Signal;

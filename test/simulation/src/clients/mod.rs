@@ -12,7 +12,7 @@ use apimachinery::meta::ObjectExt as _;
 use futures::future::join_all;
 use histories::client::Record;
 use histories::watch::Watcher;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiResult, GroupResource};
 use pod_rules::references::{PodReference, ReferenceField, ReferenceKind, pod_references};
-use rand::Rng;
+use rand::RngExt as _;
 use serde_json::{Map, Value, json};
 
 use super::{MIRROR_ANNOTATION, list_mut, map_mut};

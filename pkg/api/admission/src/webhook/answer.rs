@@ -194,7 +194,7 @@ fn patch(response: &Value, version: ReviewVersion) -> Result<WebhookPatch, Revie
     }
     let bytes = STANDARD.decode(text).map_err(|error| {
         let at = match error {
-            base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+            base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
             _ => text.len(),
         };
         ReviewResponseError::Base64(at)

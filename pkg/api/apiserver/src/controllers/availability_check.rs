@@ -162,7 +162,7 @@ async fn foreign_of(server: &ServerState, remote: &RemoteApi) -> Option<Arc<Aggr
         _ => return known,
     };
     // Without an entity tag, a hash of the text detects changes.
-    let tag = if answer.tag.is_empty() { format!("{:x?}", Sha256::digest(&answer.body)) } else { answer.tag };
+    let tag = if answer.tag.is_empty() { hex::encode(Sha256::digest(&answer.body)) } else { answer.tag };
     if known.as_ref().is_some_and(|known| known.tag == tag) {
         return known;
     }

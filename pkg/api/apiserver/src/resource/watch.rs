@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::Stream;
 use http::HeaderValue;
 use model::Resource;
-use rand::Rng as _;
+use rand::RngExt as _;
 use registry::{StoredObject, VersionedResource, WatchEvent};
 use schema::Type;
 use schema::protobuf::{self, ProtobufEnvelope, WatchFrame};

@@ -8,7 +8,7 @@ use apis::addresses::sloppy_cidr;
 use apis::conditions;
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::Value;
 use storage::{ListOptions, Storage};
 

@@ -13,7 +13,7 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::watch::EventType;
 use futures::{FutureExt as _, StreamExt as _};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use registry::{
     DeleteOptions, ListQuery, NoAdmission, ObjectChange, Registry, SelectionPredicate, ServiceOptions,
     VersionedResource, Watch, WatchEvent, WatchQuery, WriteCall,

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use axum::body::Body;
 use component_base::durable;
 use component_base::task::spawn_blocking;
+use digest_io::IoWrapper;
 use futures::StreamExt as _;
 use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncWriteExt as _;
@@ -99,9 +100,9 @@ impl RegistryFiles {
         let blob = self.blob(digest)?;
         let commit = move || {
             let mut file = fs::File::open(&upload)?;
-            let mut hash = Sha256::new();
+            let mut hash = IoWrapper(Sha256::new());
             io::copy(&mut file, &mut hash)?;
-            if !blob.ends_with(hex::encode(hash.finalize())) {
+            if !blob.ends_with(hex::encode(hash.0.finalize())) {
                 fs::remove_file(&upload)?;
                 return Err(RegistryError::Digest);
             }

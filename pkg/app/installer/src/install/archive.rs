@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
+use digest_io::IoWrapper;
 use sha2::{Digest as _, Sha256};
 
 /// Its numbers decide the order.
@@ -87,11 +88,11 @@ fn verify(directory: &Path) -> anyhow::Result<Vec<String>> {
     let mut names = Vec::new();
     for line in sums.lines() {
         let (expected, name) = line.split_once("  ").context("a line has no checksum")?;
-        let mut hash = Sha256::new();
+        let mut hash = IoWrapper(Sha256::new());
         fs::File::open(directory.join(name))
             .and_then(|mut file| std::io::copy(&mut file, &mut hash))
             .context(name.to_owned())?;
-        ensure!(format!("{:x}", hash.finalize()) == expected, "{name} differs");
+        ensure!(hex::encode(hash.0.finalize()) == expected, "{name} differs");
         names.push(name.to_owned());
     }
     Ok(names)

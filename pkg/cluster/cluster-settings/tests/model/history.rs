@@ -3,7 +3,7 @@
 use cluster_settings::{SettingValues, SettingsRecord};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::world::{BAD, BOOK, DEFAULT, KEYS, PlantedBug, RANGE, World, value};
 

@@ -184,7 +184,7 @@ impl Application {
                 digest.update(substance(object).to_string());
             }
         }
-        format!("{:.16x}", digest.finalize())
+        hex::encode(&digest.finalize()[..8])
     }
 
     /// Whether nothing has changed since a recovery.

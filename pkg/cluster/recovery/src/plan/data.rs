@@ -219,7 +219,7 @@ impl DataPlan {
         };
 
         // A second run finds the volume of the first.
-        let uid = format!("{:.32x}", Sha256::digest(format!("{} {}", request.id, claim.key)));
+        let uid = hex::encode(&Sha256::digest(format!("{} {}", request.id, claim.key))[..16]);
         let Some(Transplant { volume, claim: object, operation }) = transplant(backup, &claim.key, &uid) else {
             return self.refusals.push(Refusal::NotLocal(source));
         };

@@ -63,7 +63,7 @@ impl ObjectName {
 
     /// The annotation that the namespace has during the recovery of this application.
     pub fn recovery_mark(&self) -> String {
-        format!("{APPLICATION_MARK}{:.16x}", Sha256::digest(self.to_string()))
+        format!("{APPLICATION_MARK}{}", hex::encode(&Sha256::digest(self.to_string())[..8]))
     }
 
     pub fn of(object: &Value) -> Self {

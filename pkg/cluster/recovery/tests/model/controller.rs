@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{Cached as _, ObjectKey};
 use k8s_openapi::api::core::v1::{Node, VolumeNodeAffinity};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use rand::Rng as _;
+use rand::RngExt as _;
 use volume_api::inventory::DataRole;
 use volume_api::job::{JobError, JobOutcome, SavePurpose, Task};
 use volume_api::placement::{Misfit, Misfits};

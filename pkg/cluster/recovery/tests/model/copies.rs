@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use jiff::Timestamp;
-use rand::Rng as _;
+use rand::RngExt as _;
 use volume_api::catalogue::{BackupEntry, BackupListing, BackupOrigin};
 use volume_api::copy_rules::{CopyObstacle, wants_backups};
 use volume_api::counter::CopyCounter;

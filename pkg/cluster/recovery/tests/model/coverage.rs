@@ -3,7 +3,7 @@
 
 use backup_coverage::{ClusterObjects, Coverage};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use volume_api::volume::LocalVolume;
 use volume_plan::survey;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::{IndexedMutRandom as _, IndexedRandom as _};
 use volume_api::record::DataFault;
 use volume_api::timelines::TimelineLabel;

@@ -3,7 +3,7 @@
 
 use apimachinery::meta::ObjectExt as _;
 use client::ObjectKey;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use recovery::plan::application::Application;
 use recovery::plan::data::{DataPlan, DataTarget};

@@ -2,7 +2,7 @@
 //! Their backups have the same instants, which tempts a plan to take both back.
 
 use client::Cached as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use recovery::plan::application::Application;
 use recovery::plan::data::{DataPlan, DataTarget};
 use recovery::plan::goal::UndoGoal;

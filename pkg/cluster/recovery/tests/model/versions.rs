@@ -1,7 +1,7 @@
 //! Restores of named versions, and the rule that each can be undone.
 
 use client::ObjectKey;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationSpec};

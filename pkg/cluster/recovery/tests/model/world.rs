@@ -8,7 +8,7 @@ use client::ObjectKey;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use volume_api::catalogue::BackupEntry;
 use volume_api::stamp::DataVersion;
 use volume_api::timelines::{DatedBackup, TimelineLabel, TimelineView};

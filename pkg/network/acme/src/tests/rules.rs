@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::model::{DAY, HOUR, PlantedBug, Rule, Store, WEEK, World};

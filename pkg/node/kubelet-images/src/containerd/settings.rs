@@ -99,8 +99,8 @@ pub fn config_toml(options: &ContainerdOptions, runc: &Path, machine: &HostFeatu
     let disabled: Vec<String> = unused.chain(tracing).collect();
     all.entry("disabled_plugins").or_insert(disabled.into());
     // A change of the proxies needs a restart of containerd, like a change of this text.
-    let proxies = Sha256::digest(format!("{:?}", options.proxies.variables()));
-    Ok(format!("# Generated; changes are overwritten. Use --containerd-config-dir.\n# Proxies: {proxies:x}\n{all}"))
+    let proxies = hex::encode(Sha256::digest(format!("{:?}", options.proxies.variables())));
+    Ok(format!("# Generated; changes are overwritten. Use --containerd-config-dir.\n# Proxies: {proxies}\n{all}"))
 }
 
 /// The snapshotter in the text of a configuration.

@@ -38,7 +38,8 @@ impl Credential {
     /// The only proof that other nodes accept: the UID of a Secret is no secret.
     pub fn login_proof(&self) -> String {
         let v1::AuthConfig { username, password, identity_token, registry_token, .. } = &self.auth;
-        format!("{LOGIN}{:x}", Sha256::digest(format!("{username}\0{password}\0{identity_token}\0{registry_token}")))
+        let hash = Sha256::digest(format!("{username}\0{password}\0{identity_token}\0{registry_token}"));
+        format!("{LOGIN}{}", hex::encode(hash))
     }
 }
 

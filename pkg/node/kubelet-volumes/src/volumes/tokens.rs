@@ -149,7 +149,7 @@ impl TokenManager {
 
 /// The name of a token in the checkpoint.
 pub fn file_of(key: &str) -> String {
-    format!("token-{:x}", Sha256::digest(key))
+    format!("token-{}", hex::encode(Sha256::digest(key)))
 }
 
 fn token(token: String, expires_at: Timestamp, asked: Duration, now: Timestamp) -> CachedToken {

@@ -283,7 +283,7 @@ pub(crate) fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
         EntryPayload::Membership(membership) => {
             out.put_u8(2);
             // Maps and sets of numbers and strings can always be serialized.
-            let bytes = postcard::to_allocvec(membership).unwrap_or_default();
+            let bytes = postcard::to_vec(membership).unwrap_or_default();
             out.put_u32_le(bytes.len() as u32);
             out.put_slice(&bytes);
         }

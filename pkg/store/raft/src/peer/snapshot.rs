@@ -105,7 +105,7 @@ impl OutgoingSnapshot {
             id: unlikely_twice(),
             vote: Some(wire::vote(&vote)),
             revision,
-            meta: postcard::to_allocvec(&meta).map_err(io::Error::other)?.into(),
+            meta: postcard::to_vec(&meta).map_err(io::Error::other)?.into(),
         };
         Ok(Self { header, state, made: Arc::default() })
     }

@@ -192,7 +192,7 @@ fn unsealed(disk: &Arc<SimDisk>, store: &Store) {
             table.insert(record.key(), &*value).unwrap();
         }
         let meta_table = redb::TableDefinition::<&str, &[u8]>::new("meta");
-        let bytes = postcard::to_allocvec(&meta(store)).unwrap();
+        let bytes = postcard::to_vec(&meta(store)).unwrap();
         transaction.open_table(meta_table).unwrap().insert("state", &*bytes).unwrap();
     }
     transaction.commit().unwrap();

@@ -228,7 +228,7 @@ pub async fn play(scripts: Vec<Script>, options: Options) {
         assert_eq!(count == 0, played.script.only_tells, "{name} writes {count} times");
         for (step, possible) in writes.iter().enumerate() {
             let count = if is_whole { possible.len() } else { 1 };
-            let faults = possible.choose_multiple(&mut random, count);
+            let faults = possible.sample(&mut random, count);
             cases.extend(faults.map(|fault| (&played.script, Some((step, *fault)))));
         }
     }

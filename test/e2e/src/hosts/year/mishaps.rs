@@ -1,7 +1,7 @@
 //! Bad things that happen to the bucket.
 
 use anyhow::{Context as _, ensure};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::machines::wait_until_ready;
 use super::volume_events::use_shop_on_copy;

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use k8s_openapi::jiff::Timestamp;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::ledger::Ledger;
 use super::machines::wait_until_ready;

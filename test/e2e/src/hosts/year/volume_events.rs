@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
 use super::shop::{MANIFEST, version_in_pod, write_in_pod};

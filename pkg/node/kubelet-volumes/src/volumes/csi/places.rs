@@ -61,7 +61,7 @@ impl PluginDirectory {
 
     /// The directory of a volume that all pods of the node share. The volume is staged in its subdirectory `globalmount`.
     pub fn staged(&self, driver: &str, handle: &str) -> PathBuf {
-        self.0.join(driver).join(format!("{:x}", Sha256::digest(handle)))
+        self.0.join(driver).join(hex::encode(Sha256::digest(handle)))
     }
 
     pub fn staged_device(&self, volume: &str) -> PathBuf {
@@ -99,7 +99,7 @@ impl PluginDirectory {
 
 /// The handle of a volume defined inline in a pod.
 pub fn ephemeral_handle(uid: &str, volume: &str) -> String {
-    format!("csi-{:x}", Sha256::digest(format!("{uid}{volume}")))
+    format!("csi-{}", hex::encode(Sha256::digest(format!("{uid}{volume}"))))
 }
 
 /// The directories of published volumes with their records: those named `volume`, or all.
