@@ -7,20 +7,17 @@ use std::process::{Command, Stdio};
 
 use storage::{Config, Storage};
 
-/// Where cargo puts the examples of this test run.
+/// The example of this test run. The depth of a test's own program below it differs between versions of Cargo.
 fn writer() -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    test.parent().and_then(Path::parent).unwrap().join("examples/crash_writer")
+    let mut places = test.ancestors().map(|directory| directory.join("examples/crash_writer"));
+    places.find(|place| place.exists()).expect("the example crash_writer is built with the tests")
 }
 
 /// Runs the writer until `acknowledgements` lines were read, kills it, and returns what it printed.
 fn live_and_die(directory: &Path, life: usize, acknowledgements: usize) -> (u64, BTreeMap<String, u64>) {
-    let mut child = Command::new(writer())
-        .arg(directory)
-        .arg(format!("life{life}"))
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("the example crash_writer is built with the tests");
+    let mut child =
+        Command::new(writer()).arg(directory).arg(format!("life{life}")).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let opened = lines.next().unwrap().unwrap();
     let opened = opened.strip_prefix("open ").unwrap().parse().unwrap();
