@@ -72,6 +72,14 @@ need_scenario_packages() {
     install_missing
 }
 
+# The hosts of a scenario reach no mirror, so this fills build/debian for them.
+need_programs_of_full_archive() {
+    local scratch
+    scratch=$(mktemp -d)
+    hack/package/programs "$(host_architecture)" "$scratch"
+    rm -rf "$scratch"
+}
+
 need_rust() {
     command -v cargo >/dev/null 2>&1 || die "cargo is not on PATH. Install Rust 1.100 or newer: https://rustup.rs"
 }
