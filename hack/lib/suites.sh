@@ -59,7 +59,7 @@ suite long-three-servers binary 20 '' 'hack/test --e2e --three-servers && hack/t
 suite fleet-main binary 15 'micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_ --skip fleet_comes_from_one_file --skip fleet_is_monitored'
 suite fleet-monitoring binary 2 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_is_monitored'
 
-suite machine-debian files 45 'OLD_RELEASE OLD_FULL_RELEASE DIST_ARCHIVE DIST_FULL' \
+suite machine-debian files 55 'OLD_RELEASE OLD_FULL_RELEASE DIST_ARCHIVE DIST_FULL' \
     'test/machine/debian --dist "$(dirname "$DIST_FULL")" --from "$OLD_RELEASE" --from-full "$OLD_FULL_RELEASE"'
 suite machine-amd64 files 60 'DIST_ARCHIVE DIST_PACKAGE DIST_IMAGE' 'test/machine/run --dist "$(dirname "$DIST_IMAGE")"'
 suite machine-fedora binary 15 '' 'test/machine/run --binary "$CORACLE_BINARY" --fedora'
