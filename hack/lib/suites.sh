@@ -96,7 +96,7 @@ e2e_suite() {
     suite "upstream-e2e-$1" binary "$2" 'E2E GINKGO E2E_IMAGES CORACLE_OTHER_CONTAINERD programs' \
         'test/upstream/suite '"$3"' --e2e "$E2E" --ginkgo "$GINKGO" --images "$E2E_IMAGES"'
 }
-e2e_suite conformance 45 ''
+e2e_suite conformance 40 ''
 e2e_suite node 30 "--focus 'InPlace Resize|ContainerRestartRules|NodeLogQuery|\[DRA\]'"
 e2e_suite csi 30 "--focus 'CSI Mock|Driver: csi-hostpath' --skip '[Ss]napshot|stress|performance'"
 # The suite of Kubernetes 1.36 knows trust bundles and pod certificates only in this version.
