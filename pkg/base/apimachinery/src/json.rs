@@ -4,19 +4,26 @@
 //! values. Here all sources share one, whose tokenizer is not generic. The entries are never inlined, so a crate links
 //! to the copy of a crate below it, at every level of optimisation; `client` has the copies of the common kinds.
 //!
-//! Unlike serde_json, it takes no array for a struct, reads no key of a map as a number or a `&str`, and cannot fill a
-//! `RawValue`. All its errors have the category `Data`.
+//! Unlike serde_json, it takes no array for a struct, reads no key of a map as a number or a `&str`, and fills a
+//! [`RawJson`] instead of a `RawValue`. All its errors have the category `Data`.
 
 mod deserializer;
+mod raw;
 mod tokens;
 
-use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Serialize};
 use serde_json::{Error, Result, Value};
 
+pub use self::raw::RawJson;
 use self::tokens::{Origin, Tokenizer};
 
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T> {
+    read(text, Origin::Text)
+}
+
+/// For types that keep parts of the text.
+pub fn from_str_borrowed<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
     read(text, Origin::Text)
 }
 
@@ -35,7 +42,7 @@ pub fn to_value<T: Serialize>(object: &T) -> Result<Value> {
 }
 
 #[inline(never)]
-fn read<T: DeserializeOwned>(text: &str, origin: Origin) -> Result<T> {
+fn read<'a, T: Deserialize<'a>>(text: &'a str, origin: Origin) -> Result<T> {
     let mut tokens = Tokenizer::new(text, origin);
     match T::deserialize(&mut tokens) {
         Ok(object) => tokens.finish().map(|()| object),

@@ -12,7 +12,7 @@ mod receive;
 use std::pin::pin;
 use std::time::Duration;
 
-use apimachinery::json;
+use apimachinery::json::{self, RawJson};
 use apimachinery::watch::StoreStart;
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
@@ -24,7 +24,6 @@ use kube::client::Body;
 use rand::RngExt as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::event::{JustRevision, WatchLine};
@@ -204,7 +203,7 @@ struct ListPage<'a> {
     metadata: ListMeta,
     // Go writes `null` for an empty list.
     #[serde(default, borrow)]
-    items: Option<Vec<&'a RawValue>>,
+    items: Option<Vec<RawJson<'a>>>,
 }
 
 /// Reads all pages of a consistent list and returns its revision. If the snapshot expires between pages, it lists
@@ -235,8 +234,8 @@ async fn list_paged(
         let body = send(client, source.list_accept(), &source.uri(&query)).await?.into_body();
         let bytes = body.collect().await.map_err(|e| ListWatchError::Body(e.to_string()))?.to_bytes();
         let page: ListPage<'_> = parse("a list", text(&bytes)?)?;
-        for object in page.items.unwrap_or_default() {
-            sink.add(object.get()).map_err(|source| ListWatchError::Parse { what: "a listed object", source })?;
+        for RawJson(object) in page.items.unwrap_or_default() {
+            sink.add(object).map_err(|source| ListWatchError::Parse { what: "a listed object", source })?;
         }
         match page.metadata.next {
             Some(token) if !token.is_empty() => next = token,
@@ -252,7 +251,7 @@ fn text(bytes: &[u8]) -> Result<&str, ListWatchError> {
 }
 
 fn parse<'a, T: Deserialize<'a>>(what: &'static str, text: &'a str) -> Result<T, ListWatchError> {
-    serde_json::from_str(text).map_err(|source| ListWatchError::Parse { what, source })
+    json::from_str_borrowed(text).map_err(|source| ListWatchError::Parse { what, source })
 }
 
 /// Sends a GET request and returns a successful response.
@@ -350,7 +349,7 @@ fn apply(line: &[u8], revision: &mut String, sink: &mut dyn UntypedSink) -> Resu
 
 fn apply_unusual(line: &str, revision: &mut String, sink: &mut dyn UntypedSink) -> Result<(), ListWatchError> {
     let event: WatchLine<'_> = parse("a watch event", line)?;
-    let object = event.object.get();
+    let RawJson(object) = event.object;
     let parsed = match &*event.kind {
         "ADDED" | "MODIFIED" => sink.upsert(object, revision),
         "DELETED" => sink.delete(object, revision),

@@ -238,6 +238,23 @@ async fn the_timeout_parameter_is_parsed_like_upstream() {
     assert_eq!(refused.refused(413), want);
 }
 
+/// serde_json reads the string after its private key as JSON, and counts its depth from zero (RUSTSEC-2026-0650).
+#[tokio::test]
+async fn json_inside_strings_does_not_overflow_the_stack() {
+    let api = Api::start().await;
+    api.post(MAPS, &config_map("a", "1")).await.expect(201);
+
+    let mut value = "1".to_owned();
+    for _ in 0..400 {
+        let inner = format!("{}{value}{}", "[".repeat(120), "]".repeat(120));
+        let escaped = inner.replace('\\', "\\u005c").replace('"', "\\u0022");
+        value = format!(r#"{{"$serde_json::private::RawValue":"{escaped}"}}"#);
+    }
+
+    let patch = format!(r#"[{{"op":"add","path":"/data","value":{value}}}]"#);
+    api.send_bytes("PATCH", &format!("{MAPS}/a"), "application/json-patch+json", patch).await.refused(400);
+}
+
 /// An HTTP/2 frame.
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut frame = (payload.len() as u32).to_be_bytes()[1..].to_vec();

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use serde::de::{self, DeserializeSeed, Deserializer, Error as _, Unexpected, Visitor};
 use serde_json::{Error, Result};
 
+use super::raw;
 use super::tokens::{Numeral, Token, Tokenizer};
 
 /// Implements methods of [`Deserializer`] by another one.
@@ -62,8 +63,8 @@ impl<'de> Deserializer<'de> for &mut Tokenizer<'de> {
         self.deserialize_unit(visitor)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value> {
-        visitor.visit_newtype_struct(self)
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &str, visitor: V) -> Result<V::Value> {
+        if name == raw::NAME { visitor.visit_borrowed_str(self.raw()?) } else { visitor.visit_newtype_struct(self) }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 
 use serde::Deserialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::*;
 
@@ -100,6 +101,19 @@ fn only_texts_have_a_limit_of_depth() {
 
     let deep = (0..150).fold(Value::Null, |inner, _| json!([inner]));
     assert_eq!(from_value::<Value>(&deep).expect("a value"), deep);
+}
+
+#[test]
+fn raw_values_are_those_of_serde_json() {
+    let whole = format!("[1,\n{SAMPLE}, \"a\" ,null,[ ],-1.5]");
+    for (at, old) in whole.char_indices() {
+        let text = format!("{}{}", &whole[..at], &whole[at + old.len_utf8()..]);
+        let ours = from_str_borrowed::<Vec<RawJson<'_>>>(&text).ok();
+        let theirs = serde_json::from_str::<Vec<&RawValue>>(&text).ok();
+        let theirs = theirs.map(|values| Vec::from_iter(values.into_iter().map(|value| RawJson(value.get()))));
+        assert_eq!(ours, theirs, "{text}");
+    }
+    assert_eq!(from_str_borrowed::<Vec<RawJson<'_>>>(&whole).expect("a list")[1].0, SAMPLE.trim());
 }
 
 #[test]

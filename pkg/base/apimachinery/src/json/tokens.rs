@@ -117,6 +117,13 @@ impl<'a> Tokenizer<'a> {
         }
     }
 
+    /// Passes over a value of any depth, and returns its text.
+    pub fn raw(&mut self) -> Result<&'a str> {
+        let start = self.at;
+        self.skip()?;
+        Ok(self.text[start..self.at].trim_ascii_start())
+    }
+
     /// Enters an array or object.
     pub fn open(&mut self, bracket: u8, expected: &dyn Expected) -> Result<()> {
         if self.peek() != Some(bracket) {

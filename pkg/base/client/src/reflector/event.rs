@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use apimachinery::json::RawJson;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 /// One line of a watch. The object remains text until its type is known.
 #[derive(Deserialize)]
@@ -11,7 +11,7 @@ pub(super) struct WatchLine<'a> {
     #[serde(rename = "type", borrow)]
     pub(super) kind: Cow<'a, str>,
     #[serde(borrow)]
-    pub(super) object: &'a RawValue,
+    pub(super) object: RawJson<'a>,
 }
 
 /// Returns the type and the object of a line, if it looks like those of all known servers. This needs no pass over the
@@ -35,6 +35,8 @@ pub(super) struct BookmarkMeta {
 
 #[cfg(test)]
 mod tests {
+    use apimachinery::json;
+
     use super::*;
 
     /// The items of a list are read in the same way.
@@ -42,6 +44,6 @@ mod tests {
     fn an_object_may_have_the_private_key_of_serde_json() {
         let object = r#"{"data":{"$serde_json::private::RawValue":"x"}}"#;
         let line = format!(r#"{{"type":"ADDED","object":{object}}}"#);
-        assert_eq!(serde_json::from_str::<WatchLine<'_>>(&line).unwrap().object.get(), object);
+        assert_eq!(json::from_str_borrowed::<WatchLine<'_>>(&line).unwrap().object, RawJson(object));
     }
 }
