@@ -30,6 +30,9 @@ const DEPLOYMENTS: usize = 100;
 const REPLICAS: usize = 3;
 const ROLLED: &str = "/apis/apps/v1/namespaces/default/deployments";
 const PATIENCE: Duration = Duration::from_secs(1_800);
+/// A server refuses some watches with an event, after a status of success. Repeating those would keep it busy, and falsify its
+/// CPU time.
+const SHORTEST_WATCH: Duration = Duration::from_secs(1);
 /// The controllers have finished when no pod has started for this long.
 const QUIET: Duration = Duration::from_secs(10);
 
@@ -138,8 +141,10 @@ pub async fn operate(target: Target, watches: &[(&'static str, &'static str)]) -
                 let headers = [("accept", accept)];
                 let answer = connection.lock().await.send_with(Method::GET, &path, &headers, Bytes::new()).await?;
                 ensure!(answer.status().is_success(), "{path}: {}", answer.status());
+                let begun = Instant::now();
                 let mut body = answer.into_body();
                 while let Some(Ok(_)) = body.frame().await {}
+                ensure!(begun.elapsed() > SHORTEST_WATCH, "{path}: the server ended the watch at once");
             }
         }
     };
