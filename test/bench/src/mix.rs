@@ -30,8 +30,8 @@ const DEPLOYMENTS: usize = 100;
 const REPLICAS: usize = 3;
 const ROLLED: &str = "/apis/apps/v1/namespaces/default/deployments";
 const PATIENCE: Duration = Duration::from_secs(1_800);
-/// A server refuses some watches with an event, after a status of success. Repeating those would keep it busy, and falsify its
-/// CPU time.
+/// A watch that ends sooner than this counts as refused. A server can answer 200 and then send only an error event.
+/// Repeating such a watch would keep the server busy and inflate its CPU time.
 const SHORTEST_WATCH: Duration = Duration::from_secs(1);
 /// The controllers have finished when no pod has started for this long.
 const QUIET: Duration = Duration::from_secs(10);
@@ -131,7 +131,7 @@ async fn phase(
 }
 
 /// Reads the events of one operator's watches on one connection. Like an informer, it starts again if the server ends a
-/// watch. Returns only if a request fails.
+/// watch. Returns only if a request fails or a watch ends at once.
 pub async fn operate(target: Target, watches: &[(&'static str, &'static str)]) -> anyhow::Result<()> {
     let connection = &Mutex::new(target.connect().await?);
     let follow = |(path, accept): (&str, &'static str)| {
