@@ -73,7 +73,7 @@ def retry() -> None:
     (chart / "templates").mkdir(parents=True)
     (chart / "Chart.yaml").write_text("{apiVersion: v2, name: late, version: 1.0.0}")
     (chart / "templates/map.yaml").write_text("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: marker, namespace: late}")
-    spec = {"chartContent": base64.b64encode(offer(chart).read_bytes()).decode(), "failurePolicy": "retry"}
+    spec = {"chartContent": base64.b64encode(offer(chart).read_bytes()).decode()}
     kubectl("create", "-f", "-", stdin=of_helm("HelmChart", spec, "late"))
     ready = functools.partial(field, "kube-system", "helmchart/late", '.status.conditions[?(@.type=="Ready")].status')
     until("another Job follows one that hid Helm's failure", lambda: "late.v3" in kubectl("-n", "kube-system", "get", "secrets"))

@@ -7,7 +7,7 @@ use crate::lab::LabServer;
 const CHARTS: &str = "/apis/helm.cattle.io/v1/namespaces/kube-system/helmcharts";
 
 #[tokio::test]
-async fn no_job_reinstalls_a_release_with_claims() {
+async fn a_job_reinstalls_only_on_request_and_no_release_with_claims() {
     let lab = LabServer::start().await;
     let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     let metadata = json!({"name": "data", "annotations": {"meta.helm.sh/release-name": "elsewhere"}});
@@ -17,7 +17,8 @@ async fn no_job_reinstalls_a_release_with_claims() {
 
     for (name, namespace, asked, given) in [
         ("plain", "default", None, "retry"),
-        ("stateless", "empty", None, "reinstall"),
+        ("stateless", "empty", None, "retry"),
+        ("asked", "empty", Some("reinstall"), "reinstall"),
         ("beside", "default", Some("reinstall"), "retry"),
         ("elsewhere", "empty", Some("reinstall"), "retry"),
         ("careful", "default", Some("abort"), "abort"),
@@ -39,7 +40,7 @@ async fn a_retry_is_ready_only_when_its_release_is_deployed() {
     const READY: &str = r#""status":"True","type":"Ready""#;
     let lab = LabServer::start().await;
     lab.until_shown(CHARTS, "HelmChartList").await;
-    let spec = json!({"chart": "web", "failurePolicy": "retry"});
+    let spec = json!({"chart": "web"});
     let chart =
         json!({"apiVersion": "helm.cattle.io/v1", "kind": "HelmChart", "metadata": {"name": "web"}, "spec": spec});
     lab.send("POST", CHARTS, chart).await;
@@ -54,6 +55,12 @@ async fn a_retry_is_ready_only_when_its_release_is_deployed() {
         let status = json!({"conditions": conditions, "startTime": time, "completionTime": time, "succeeded": 1});
         lab.send("PATCH", &format!("{JOB}/status"), json!({"status": status})).await;
     };
+
+    // Version 0.6.0 has left such a Job, which would reinstall.
+    lab.until_shown(JOB, "helm-unconfirmed").await;
+    lab.send("PATCH", JOB, json!({"metadata": {"annotations": {"coracle.io/helm-unconfirmed": null}}})).await;
+    lab.until_shown(JOB, "deletionTimestamp").await;
+    lab.send("PATCH", JOB, json!({"metadata": {"finalizers": null}})).await;
 
     complete("9", "failed").await;
     lab.until_shown(JOB, "deletionTimestamp").await;

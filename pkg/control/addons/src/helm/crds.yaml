@@ -32,7 +32,7 @@
                       keys: {type: array, items: {type: string}}
                       ignoreUpdates: {type: boolean, description: The Secret is optional and its changes start no upgrade.}
                 failurePolicy:
-                  description: After a failure, reinstall (the default) uninstalls the release, abort leaves it, and retry upgrades it again.
+                  description: After a failure, retry (the default) upgrades the release again, abort leaves it, and reinstall uninstalls it first.
                   type: string
                   enum: [abort, reinstall, retry]
                 serverSide: {type: string, enum: ["true", "false", auto], description: Helm's --server-side.}

@@ -15,7 +15,7 @@ pub const DEFAULT_IMAGE: &str = "rancher/klipper-helm:v0.13.3-build20260727";
 /// The annotation of a Job with the image that it got from the servers.
 pub const SERVER_IMAGE: &str = "coracle.io/helm-job-image";
 pub const REINSTALL: &str = "reinstall";
-pub const RETRY: &str = "retry";
+const RETRY: &str = "retry";
 const HOME: &str = "/home/klipper-helm";
 
 /// The servers' part of each Job. A change of it starts no upgrade.
@@ -50,8 +50,18 @@ impl HelmRun<'_> {
         self.layers().flat_map(|layer| &layer.values.values_secrets).filter(|secret| !secret.keys.is_empty())
     }
 
+    fn chosen_failure_policy(&self) -> Option<&str> {
+        self.layers().filter_map(|layer| layer.failure_policy.as_deref()).last()
+    }
+
+    /// The default of k3s is to reinstall. That deletes the objects of a release, and with its CRDs all objects of their kinds.
     pub fn failure_policy(&self) -> &str {
-        self.layers().filter_map(|layer| layer.failure_policy.as_deref()).last().unwrap_or(REINSTALL)
+        self.chosen_failure_policy().unwrap_or(RETRY)
+    }
+
+    /// Whether the Job upgrades a failed release again, whatever claims it has.
+    pub fn retries(&self) -> bool {
+        !self.chart.is_deleting() && self.failure_policy() == RETRY
     }
 
     fn metadata(&self, name: &str) -> Value {
@@ -108,8 +118,8 @@ impl HelmRun<'_> {
         let spec = &self.chart.spec;
         let neutral = HelmJobSettings { image: String::new(), api_port: 0, proxy_variables: Vec::new() };
         let policy = if keeps_claims { RETRY } else { self.failure_policy() };
-        // A claim that comes or goes starts no upgrade.
-        let mut hashed_pod = self.pod(&neutral, self.failure_policy());
+        // A claim that comes or goes starts no upgrade. The hashes of installed charts have the default of k3s.
+        let mut hashed_pod = self.pod(&neutral, self.chosen_failure_policy().unwrap_or(REINSTALL));
         // The hashes of installed charts have the choice of servers in this form.
         if hashed_pod.as_object_mut().and_then(|pod| pod.remove("affinity")).is_some() {
             hashed_pod["nodeSelector"][CONTROL_PLANE] = "true".into();
@@ -322,6 +332,14 @@ mod tests {
         ] {
             assert_ne!(other, first);
         }
+    }
+
+    #[test]
+    fn a_chart_without_a_policy_keeps_the_hash_of_its_installed_release() {
+        let [default, reinstall] =
+            [json!({}), json!({"failurePolicy": REINSTALL})].map(|spec| job(&spec, &Value::Null, "", ""));
+        assert_eq!(default["metadata"], reinstall["metadata"]);
+        assert!(!default.to_string().contains(REINSTALL) && reinstall.to_string().contains(REINSTALL));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::chart::{CHART_LABEL, HASH, HelmChart, HelmJob, INSTALLED, MANAGER, UNMANAGED};
-use super::job::{HelmRun, REINSTALL, RETRY, SERVER_IMAGE};
+use super::job::{HelmRun, REINSTALL, SERVER_IMAGE};
 use super::requests::{BINDINGS, has_claims, patch_metadata, path_of, set_finalizer, unless_outdated};
 use super::retries::{DEPLOYED, FailureCounts, RetryVerdict, UNCONFIRMED, release_status};
 use super::{HelmControllerConfig, RETRY_FIRST, RETRY_MAX, is_for_gateway};
@@ -235,7 +235,9 @@ impl ChartController<'_> {
         let Some(job) = existing else { return self.start(run, secret_values).await.map(|()| false) };
         let is_same = |key| wanted["metadata"]["annotations"][key] == job.annotation(key);
         let is_complete = job.has_ended_as("Complete");
-        if !is_same(HASH) || !(is_complete || is_same(SERVER_IMAGE)) {
+        // An earlier version gave the Job of a chart without a policy the same hash, but let it reinstall.
+        let may_reinstall = run.retries() && !job.has_ended() && job.annotation(UNCONFIRMED).is_empty();
+        if !is_same(HASH) || !(is_complete || is_same(SERVER_IMAGE)) || may_reinstall {
             return self.remove(run.chart, job).await.map(|()| false);
         }
         if !job.has_ended() && self.bindings.informer.store().get("", &run.chart.binding_name()).is_none() {
@@ -265,10 +267,9 @@ impl ChartController<'_> {
     async fn start(&mut self, run: &HelmRun<'_>, secret_values: &[ByteString]) -> Result<(), ChartError> {
         let client = &self.config.client;
         let chart = run.chart;
-        let keeps_claims =
-            !chart.is_deleting() && run.failure_policy() == REINSTALL && has_claims(client, chart).await?;
+        let keeps_claims = run.failure_policy() == REINSTALL && has_claims(client, chart).await?;
         let job = &mut run.job(&self.config.jobs, secret_values, keeps_claims);
-        if keeps_claims || run.failure_policy() == RETRY {
+        if keeps_claims || run.retries() {
             let annotations = &mut job["metadata"]["annotations"];
             annotations[UNCONFIRMED] =
                 self.failures.take(apimachinery::tree::text(&annotations[HASH])).to_string().into();
