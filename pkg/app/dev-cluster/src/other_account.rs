@@ -39,6 +39,11 @@ pub fn command() -> anyhow::Result<Command> {
     Ok(sudo)
 }
 
+/// The user for whom root runs a cluster.
+pub(crate) fn owner(name: &str) -> Option<u32> {
+    fs::read_to_string(owners_directory().join(name)).ok().filter(|_| caller::is_root())?.parse().ok()
+}
+
 /// Shows a cluster of root to the user behind sudo, unless it has an owner.
 pub(crate) fn announce(name: &str) -> anyhow::Result<()> {
     let file = owners_directory().join(name);

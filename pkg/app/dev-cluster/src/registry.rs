@@ -3,12 +3,14 @@
 //! See <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>.
 
 mod files;
+mod peer;
 mod pruning;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -16,35 +18,60 @@ use axum::extract::{Query, Request, State};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, ORIGIN, RANGE};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use component_base::http::{Handler, serve_all};
+use component_base::http::{Handler, serve_all, serve_with_upgrades};
+use component_base::task::{spawn, spawn_blocking};
 use futures::FutureExt as _;
 use serde_json::json;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_util::io::ReaderStream;
 
 use self::files::RegistryError;
 pub(crate) use self::files::RegistryFiles;
-use crate::image_ledger;
+use crate::control::ACCEPT_PAUSE;
 use crate::record::DevCluster;
+use crate::{image_ledger, other_account};
 
 const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 const MANIFEST_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RegistryAccess {
+enum RegistryAccess {
+    Nothing,
     Pull,
     Push,
+}
+
+impl RegistryAccess {
+    /// Privileged nodes run these images, so the host admits only the cluster's owners, and root, as which Docker pushes.
+    fn of_user(user: Option<u32>, owners: &[Option<u32>]) -> Self {
+        if user == Some(0) || (user.is_some() && owners.contains(&user)) { Self::Push } else { Self::Nothing }
+    }
 }
 
 type Outcome = Result<Response, RegistryError>;
 
 /// `directory` is the cluster's.
-pub(crate) fn serve(
-    listener: TcpListener,
-    directory: &Path,
-    access: RegistryAccess,
-) -> impl Future<Output = ()> + use<> {
-    serve_all(listener, Handler::of_service(router(directory, access))).map(drop)
+pub(crate) fn serve_on_node(listener: TcpListener, directory: &Path) -> impl Future<Output = ()> + use<> {
+    serve_all(listener, Handler::of_service(router(directory, RegistryAccess::Pull))).map(drop)
+}
+
+/// Never returns. Connections outlive it.
+pub(crate) async fn serve_on_host(listener: TcpListener, cluster: Arc<DevCluster>) {
+    loop {
+        match listener.accept().await {
+            Ok((client, _)) => drop(spawn(serve_client(client, cluster.clone()).map(drop))),
+            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+async fn serve_client(client: TcpStream, cluster: Arc<DevCluster>) -> anyhow::Result<()> {
+    let (from, to) = (client.peer_addr()?, client.local_addr()?);
+    let user = spawn_blocking(move || peer::user_of(from, to)).await?;
+    let owners = [Some(rustix::process::geteuid().as_raw()), other_account::owner(&cluster.name)];
+
+    let handler = Handler::of_service(router(&cluster.directory, RegistryAccess::of_user(user, &owners)));
+    serve_with_upgrades(Box::new(client), handler).await.map_err(anyhow::Error::from_boxed)
 }
 
 fn router(directory: &Path, access: RegistryAccess) -> Router {
@@ -57,6 +84,10 @@ async fn handle(
     Query(query): Query<HashMap<String, String>>,
     request: Request,
 ) -> Outcome {
+    if access == RegistryAccess::Nothing {
+        return Err(RegistryError::OtherUser);
+    }
+
     let files = RegistryFiles::of(&directory);
     let (parts, body) = request.into_parts();
     let reads = matches!(parts.method, Method::GET | Method::HEAD);
@@ -160,7 +191,7 @@ impl IntoResponse for RegistryError {
             Self::Digest => (StatusCode::BAD_REQUEST, "DIGEST_INVALID"),
             Self::Name => (StatusCode::BAD_REQUEST, "NAME_INVALID"),
             Self::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "SIZE_INVALID"),
-            Self::Denied => (StatusCode::FORBIDDEN, "DENIED"),
+            Self::Denied | Self::OtherUser => (StatusCode::FORBIDDEN, "DENIED"),
             Self::Io(_) => (StatusCode::INTERNAL_SERVER_ERROR, "UNKNOWN"),
         };
         (status, axum::Json(json!({"errors": [{"code": code, "message": self.to_string()}]}))).into_response()

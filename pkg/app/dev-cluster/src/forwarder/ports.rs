@@ -20,7 +20,7 @@ use super::wanted::WantedPorts;
 use crate::control::{self, FORWARDER};
 use crate::host_ports::HostSocket;
 use crate::record::{API_PORT, DevCluster};
-use crate::registry::{self, RegistryAccess};
+use crate::registry;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ForwardedPort {
@@ -211,7 +211,7 @@ impl PortTable {
         let dialer = NodeDialer::new(targets[&key].iter().copied(), mapping.node_port);
         let task = match (purpose, mapping.protocol) {
             (PortPurpose::Registry, _) => {
-                spawn(registry::serve(TcpListener::from_std(socket.into())?, directory, RegistryAccess::Push))
+                spawn(registry::serve_on_host(TcpListener::from_std(socket.into())?, Arc::new(self.cluster.clone())))
             }
             (_, PortProtocol::Udp) => {
                 spawn(datagrams::serve(UdpSocket::from_std(socket.into())?, dialer.clone(), directory.clone()))

@@ -20,7 +20,11 @@ pub(super) fn prepare_mounts(cluster: &DevCluster, node: &DevNode) -> anyhow::Re
     fs::create_dir_all(NODE_STATE)?;
     // Pods may create a hostPath there, but most nodes can do without.
     if let Err(error) = make_writable("/usr") {
-        writeln!(cluster.open_log(&node.name)?, "warning: {error:#}")?;
+        writeln!(
+            cluster.open_log(&node.name)?,
+            "warning: {}",
+            component_base::logging::printable(&format!("{error:#}"))
+        )?;
     }
 
     for (number, mount) in node.description.mounts.iter().enumerate() {

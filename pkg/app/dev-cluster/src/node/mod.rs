@@ -42,7 +42,7 @@ pub(crate) async fn run(name: &str) -> anyhow::Result<()> {
     let cluster = DevCluster::read(SHARED.into())?;
     let outcome = serve(&cluster, &cluster.node(name)?).await;
     if let Err(error) = &outcome {
-        writeln!(cluster.open_log(name)?, "error: {error:#}")?;
+        writeln!(cluster.open_log(name)?, "error: {}", component_base::logging::printable(&format!("{error:#}")))?;
     }
     outcome
 }

@@ -72,7 +72,7 @@ impl NodeListeners {
             if !self.registry_ports.contains(&port) {
                 let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
                 let listener = listener.with_context(|| format!("the registry needs the node's port {port}"))?;
-                spawn(registry::serve(listener, &cluster.directory, registry::RegistryAccess::Pull));
+                spawn(registry::serve_on_node(listener, &cluster.directory));
                 self.registry_ports.insert(port);
             }
         }

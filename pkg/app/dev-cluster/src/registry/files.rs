@@ -33,6 +33,8 @@ pub(crate) enum RegistryError {
     TooLarge,
     #[error("this registry takes pushes only from tools on the host, under the name localhost")]
     Denied,
+    #[error("this registry admits only the user who has made its cluster, and root")]
+    OtherUser,
     #[error("this registry only stores and serves images")]
     Unsupported,
     #[error(transparent)]

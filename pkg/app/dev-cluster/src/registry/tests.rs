@@ -41,6 +41,19 @@ async fn nodes_serve_what_the_host_has_verified() {
     }
 }
 
+#[tokio::test]
+async fn the_host_admits_only_the_owners_and_root() {
+    let directory = tempfile::tempdir().unwrap();
+    crate::record::tests::example(directory.path());
+
+    for (user, expected) in [(Some(0), [201, 200]), (Some(7), [201, 200]), (Some(8), [403; 2]), (None, [403; 2])] {
+        let host = router(directory.path(), RegistryAccess::of_user(user, &[Some(7), None]));
+        let pushed = send(&host, "localhost:1", "PUT /v2/web/manifests/v1", "{}").await;
+        let pulled = send(&host, "localhost:1", "GET /v2/web/manifests/v1", "").await;
+        assert_eq!([pushed.status(), pulled.status()], expected, "{user:?}");
+    }
+}
+
 #[test]
 fn pruning_keeps_the_newest_and_the_used_images_whole() {
     let directory = tempfile::tempdir().unwrap();

@@ -99,6 +99,10 @@ fn registry(laptop: &Laptop) -> anyhow::Result<()> {
         "skopeo copy --quiet --dest-tls-verify=false oci-archive:{} docker://{image}",
         archive.display()
     ))?;
+    let upload = format!("curl -s -X POST {}/v2/tools/blobs/uploads/", image.split('/').next().unwrap_or_default());
+    let refusal = laptop.sh(&format!("setpriv --reuid=4242 {upload}"))?;
+    ensure!(refusal.contains("DENIED"), "another user may push: {refusal}");
+
     let pod = serde_json::json!({"spec": {
         "volumes": [{"name": "project", "hostPath": {"path": "/project"}}],
         "terminationGracePeriodSeconds": 0,
