@@ -33,6 +33,7 @@ const VERSION: &str = env!("CORACLE_VERSION");
 type Main<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + 'a>>;
 
 fn main() -> ExitCode {
+    component_base::logging::log_panics();
     if cni::is_invoked() {
         return cni::main();
     }

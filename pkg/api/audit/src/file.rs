@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use apimachinery::stored_time::{credible, is_in_future};
+use component_base::logging::is_unprintable;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
@@ -56,7 +57,7 @@ impl RotatingFile {
 
     /// Returns false if the event was not written.
     pub fn append(&mut self, event: &str) -> bool {
-        let written = self.write(format!("{event}\n").as_bytes());
+        let written = self.write(line_of(event).as_bytes());
         match (&written, std::mem::replace(&mut self.is_failing, written.is_err())) {
             (Err(error), false) => tracing::error!(file = %self.path.display(), %error, "cannot write the audit log"),
             (Ok(()), true) => tracing::info!("writing the audit log works again"),
@@ -110,9 +111,33 @@ impl RotatingFile {
     }
 }
 
+/// The event's JSON with a line break. JSON leaves the control characters above ASCII as they are, and terminals obey them.
+fn line_of(event: &str) -> String {
+    let mut line = String::with_capacity(event.len() + 1);
+    for sign in event.chars() {
+        if !is_unprintable(sign) {
+            line.push(sign);
+        } else if sign.is_ascii_whitespace() {
+            // JSON has these only between its tokens.
+            line.push(' ');
+        } else {
+            line.push_str(&format!("\\u{:04x}", u32::from(sign)));
+        }
+    }
+    line + "\n"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_is_one_printable_line_with_the_same_meaning() {
+        let event = serde_json::json!({"name": "a\n\u{1b}\u{7f}\u{85}\u{9b}\u{2028}ä"});
+        let line = line_of(&format!("{event:#}"));
+        assert!(!line.strip_suffix('\n').unwrap().contains(is_unprintable), "{line:?}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap(), event);
+    }
 
     #[test]
     fn full_files_are_renamed_and_old_ones_removed() {

@@ -7,6 +7,8 @@ use std::fmt;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::OnceLock;
 
+pub use component_base::logging::printable;
+
 macro_rules! print {
     ($($text:tt)*) => { $crate::output::to_stdout(format_args!($($text)*)) };
 }
@@ -62,19 +64,6 @@ pub fn with_causes(error: &anyhow::Error) -> String {
 /// Fails if output was lost that a reader wanted, as on a full disk.
 pub fn check() -> anyhow::Result<()> {
     FIRST_ERROR.get().map_or(Ok(()), |error| anyhow::bail!("cannot write the output: {error}"))
-}
-
-/// Escapes control characters, with which a user's text could rewrite the administrator's terminal.
-pub fn printable(text: &str) -> String {
-    let mut escaped = String::new();
-    for sign in text.chars() {
-        if sign.is_control() {
-            escaped.extend(sign.escape_default());
-        } else {
-            escaped.push(sign);
-        }
-    }
-    escaped
 }
 
 /// Columns of equal width, the last one without padding.

@@ -13,7 +13,8 @@ use apimachinery::text::{SettingsError, parse_settings};
 use cri::v1;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::ChildStderr;
 
 use super::credentials::matches_registry;
 use super::records::Credential;
@@ -174,8 +175,10 @@ impl CredentialProvider {
         let ProviderSettings { api_version, args, env, .. } = &self.settings;
         let mut command = tokio::process::Command::new(&self.program);
         command.args(args).envs(env.iter().map(|variable| (&variable.name, &variable.value))).kill_on_drop(true);
-        // Its messages go to our log.
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        if let Some(messages) = child.stderr.take() {
+            component_base::task::spawn(log_messages(self.program.clone(), messages));
+        }
         let request =
             serde_json::json!({"apiVersion": api_version, "kind": "CredentialProviderRequest", "image": image});
         if let Some(mut input) = child.stdin.take() {
@@ -194,6 +197,14 @@ impl CredentialProvider {
 fn duration(text: &str) -> Option<Duration> {
     let nanos = if text == "0" { 0 } else { parse_go_duration(text)? };
     u64::try_from(nanos).ok().map(Duration::from_nanos)
+}
+
+/// Makes an entry of each line that a provider prints, which may quote a pod's image.
+async fn log_messages(program: PathBuf, messages: ChildStderr) {
+    let mut lines = BufReader::new(messages.take(OUTPUT_BYTES_MAX)).split(b'\n');
+    while let Ok(Some(line)) = lines.next_segment().await {
+        tracing::warn!(provider = %program.display(), "{}", String::from_utf8_lossy(&line));
+    }
 }
 
 #[cfg(test)]

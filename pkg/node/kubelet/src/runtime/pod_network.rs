@@ -15,7 +15,7 @@ const RATES: std::ops::RangeInclusive<i64> = 1_000..=1_000_000_000_000_000;
 pub enum PodNetworkError {
     #[error("network is not ready: {0}")]
     NotReady(String),
-    #[error("the annotation {key} is \"{:.40}\"; write bits per second between 1k and 1P, such as 10M", .value.escape_debug().to_string())]
+    #[error("the annotation {key} is \"{value:.40}\"; write bits per second between 1k and 1P, such as 10M")]
     Bandwidth { key: &'static str, value: String },
 }
 
