@@ -39,6 +39,7 @@ fn main() -> ExitCode {
     }
     let outcome = match envtest::StandIn::invoked() {
         Some(stand_in) => on_runtime("info", stand_in.run()),
+        None if gateway::is_relay() => on_runtime("error", Box::pin(async { Ok(gateway::run_relay().await?) })),
         None => run(),
     };
     match outcome.and_then(|()| output::check()) {

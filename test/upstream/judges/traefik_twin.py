@@ -106,7 +106,7 @@ def random_ingresses(rng: random.Random) -> list[Json]:
             PREFIX + "router.priority": [str(rng.randrange(1, 80))],
             PREFIX + "router.pathmatcher": ["Path", "PathRegexp"],
             "nginx.ingress.kubernetes.io/rewrite-target": ["/"],
-            "nginx.ingress.kubernetes.io/force-ssl-redirect": ["true"],
+            "nginx.ingress.kubernetes.io/app-root": ["/start"],
         }
         annotations = {key: rng.choice(values) for key, values in choices.items() if rng.random() < 0.15}
         matcher = {"Prefix": "PathPrefix", "Exact": "Path"}.get(path_type, annotations.get(PREFIX + "router.pathmatcher", "PathPrefix"))

@@ -37,6 +37,8 @@ pub struct ServerContext {
     pub certificate_requests: watch::Sender<Arc<acme::CertificateRequests>>,
     /// What is wrong with the certificates that this server's gateway serves.
     pub certificate_faults: watch::Sender<Vec<gateway::CertificateFault>>,
+    /// The routes that this server's gateway closes so that a protection holds.
+    pub closed_routes: watch::Sender<Vec<gateway::ClosedRoute>>,
     pub copies: Arc<membership::copied_server::CopyFindings>,
     /// Another cluster that wants this one's virtual addresses.
     pub conflicting_cluster: watch::Sender<Option<virtual_ip::ConflictingCluster>>,
@@ -105,6 +107,7 @@ impl ServerContext {
             gateway_ports: watch::Sender::default(),
             certificate_requests: watch::Sender::default(),
             certificate_faults: watch::Sender::default(),
+            closed_routes: watch::Sender::default(),
             options: Arc::new(options),
         })
     }

@@ -30,6 +30,7 @@ pub fn start(
         shutdown.spawn(gateway::end_detour());
         return receiver;
     }
+    let (certificate, key) = context.certificates.node_client_files();
     let config = gateway::Config {
         informers: context.saved_informers("gateway", clients::gateway(server), shutdown),
         address: options.api.bind_address,
@@ -41,11 +42,12 @@ pub fn start(
         wants_load_balancer: is_disabled(options, "servicelb") && options.virtual_addresses.vip.is_none(),
         virtual_address: options.virtual_addresses.vip,
         trusted_proxies: options.proxies_in_front.for_gateway(),
-        agents: options.proxies_in_front.ingress_on_agents.then(|| context.pki.client_verifier()),
+        nodes: Some(context.pki.client_verifier()),
+        is_on_agents: options.proxies_in_front.ingress_on_agents,
         redirects_to_https: options.proxies_in_front.redirect_to_https,
         default_certificate: Some(options.common.data_dir.join("server/last-known/gateway.pem")),
         peers: node.peers.clone(),
-        has_detour: true,
+        detour: Some(gateway::NodeCertificateFiles { certificate, key }),
         has_routes,
         ports: context.gateway_ports.clone(),
         acme: options.acme.acme_email.is_some().then(|| gateway::AcmeLink {
@@ -54,6 +56,7 @@ pub fn start(
         }),
         is_rehearsal: options.is_rehearsal,
         certificate_faults: context.certificate_faults.clone(),
+        closed_routes: context.closed_routes.clone(),
     };
     data_plane::start(|| supervise_to_end("ingress", shutdown, move || gateway::run(config.clone(), stop.clone())));
     receiver

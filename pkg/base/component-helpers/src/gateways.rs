@@ -8,11 +8,23 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::meta::{Condition, DetailedMeta};
+use crate::meta::{Condition, DetailedMeta, StringMap};
 
 pub const GROUP: &str = "gateway.networking.k8s.io";
 /// Classes with this controller belong to the cluster's own gateway, whatever their names.
 pub const CONTROLLER: &str = "coracle.dev/gateway-controller";
+/// The annotations by which MetalLB and kube-vip let users choose addresses, separated by commas.
+pub const ADDRESS_ANNOTATIONS: [&str; 3] =
+    ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs", "kube-vip.io/loadbalancerIPs"];
+
+/// The addresses that the user chose for a Gateway; none for any. Other controllers copy the annotations of its
+/// infrastructure and its own to a Service, so these count too, in this order.
+pub fn chosen_addresses<'a>(listed: &'a [GatewayAddress], annotations: [&'a StringMap; 2]) -> Vec<&'a str> {
+    let listed = Vec::from_iter(listed.iter().map(|address| address.value.as_str()).filter(|value| !value.is_empty()));
+    let texts = annotations.into_iter().flat_map(|all| ADDRESS_ANNOTATIONS.iter().filter_map(|name| all.get(*name)));
+    let annotated = texts.map(|text| Vec::from_iter(text.split(',').map(str::trim).filter(|one| !one.is_empty())));
+    std::iter::once(listed).chain(annotated).find(|chosen| !chosen.is_empty()).unwrap_or_default()
+}
 
 /// A specification. One that cannot be read counts as empty, so that it does not keep others from being served.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +96,8 @@ impl Gateway {
 
     /// The addresses that the user chose; none for any.
     pub fn chosen_addresses(&self) -> impl Iterator<Item = &str> {
-        self.spec.addresses.iter().map(|address| address.value.as_str()).filter(|value| !value.is_empty())
+        let annotations = [&self.spec.infrastructure.annotations, &self.metadata.annotations];
+        chosen_addresses(&self.spec.addresses, annotations).into_iter()
     }
 }
 
@@ -94,6 +107,15 @@ pub struct GatewaySpec {
     pub gateway_class_name: String,
     #[serde(deserialize_with = "client::null_as_empty")]
     pub addresses: Vec<GatewayAddress>,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    infrastructure: Infrastructure,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Infrastructure {
+    #[serde(deserialize_with = "client::null_as_empty")]
+    annotations: StringMap,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 
 use crate::notices::EventNotice;
-use crate::protections::{asks_for_protection, may_protect};
+use crate::protections::{closes_if_unread, may_protect};
 use crate::ranges::parse_range;
 use crate::variables::VariableTemplate;
 
@@ -81,7 +81,7 @@ impl<'a> AnnotationReader<'a> {
     pub fn finish(mut self) -> Vec<EventNotice> {
         for (key, value) in std::mem::take(&mut self.left) {
             self.report(
-                asks_for_protection(&key, value),
+                closes_if_unread(&key, value),
                 format!("the Ingress controller does not apply the annotation {key}"),
             );
         }

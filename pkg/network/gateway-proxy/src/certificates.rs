@@ -26,7 +26,7 @@ pub fn warning_time(facts: &CertificateFacts) -> i64 {
 }
 
 /// The certificates of a port.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ServerNames {
     /// Those of Gateways' listeners.
     pub listeners: ByHost<Arc<CertifiedKey>>,
@@ -70,6 +70,11 @@ impl ServerNames {
         let is_of_guest = self.hosts_of_guests.contains(host);
         let of_ingress = self.ingresses.find(host).next().map(|(rank, key)| (if is_of_guest { 0 } else { rank }, key));
         preferred(self.listeners.find(host).next(), of_ingress)
+    }
+
+    /// Whether the host gets the certificate of a Secret.
+    pub fn is_certified(&self, host: &str) -> bool {
+        self.find(host).is_some_and(|found| self.fallback.as_ref().is_none_or(|own| !Arc::ptr_eq(own, found)))
     }
 }
 

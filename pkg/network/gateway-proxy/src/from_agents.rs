@@ -1,4 +1,4 @@
-//! Connections that agents forward to the gateway, and the greeting with which each of them begins.
+//! Connections that agents and restarting servers forward to the gateway, and the greeting with which each of them begins.
 //!
 //! The greeting is a zero byte, its length in two bytes, and the client's address as text, signed with the agent's key.
 //! The PROXY protocol would have to trust the agent's address, which the connections of its pods have too. The gateway
@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use component_base::Shutdown;
 use parking_lot::Mutex;
@@ -18,13 +17,13 @@ use crate::origin::ClientConnection;
 
 const PURPOSE: &str = "coracle ingress on agents";
 /// Neither HTTP, TLS nor the PROXY protocol begins with this.
-const FIRST_BYTE: u8 = 0;
+pub(crate) const FIRST_BYTE: u8 = 0;
 const GREETING_MAX: u16 = 16 << 10;
 /// An agent that stops sends this instead of an address.
 const LEAVING: &str = "leaving";
 const REFUSED: u8 = 0;
-const ACCEPTED: u8 = 1;
-const ACCEPTED_AND_NEEDS_ADDRESSES: u8 = 2;
+/// Gateways of version 0.6.0 also answer 1, and their agents would then pass clients on without their addresses.
+const ACCEPTED: u8 = 2;
 
 #[derive(Debug, thiserror::Error)]
 pub enum GreetingError {
@@ -32,7 +31,7 @@ pub enum GreetingError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Signature(#[from] pki::Error),
-    #[error("{0} is no node of the cluster")]
+    #[error("{0} is no node that may forward connections")]
     NoNode(String),
     #[error("the greeting is invalid")]
     Invalid,
@@ -69,12 +68,11 @@ impl Greeting {
     }
 }
 
-/// Sends a signed greeting. Returns whether the gateway's routes depend on the addresses of clients.
-pub async fn greet(server: &mut TcpStream, greeting: &[u8]) -> Result<bool, GreetingError> {
+/// Sends a signed greeting.
+pub async fn greet(server: &mut TcpStream, greeting: &[u8]) -> Result<(), GreetingError> {
     server.write_all(greeting).await?;
     match server.read_u8().await? {
-        ACCEPTED => Ok(false),
-        ACCEPTED_AND_NEEDS_ADDRESSES => Ok(true),
+        1..=ACCEPTED => Ok(()),
         REFUSED => Err(GreetingError::Refused),
         _ => Err(GreetingError::Unexpected),
     }
@@ -83,20 +81,15 @@ pub async fn greet(server: &mut TcpStream, greeting: &[u8]) -> Result<bool, Gree
 /// The gateway's side.
 pub struct AgentGate {
     verifier: pki::ClientVerifier,
-    /// Says whether the cluster has a node of this name. The certificate of a removed node stays valid.
+    /// Says whether a node of this name may forward connections. The certificate of a removed node stays valid.
     has_node: Box<dyn Fn(&str) -> bool + Send + Sync>,
-    needs_addresses: AtomicBool,
     /// For each agent, the signal that it is leaving.
     departures: Mutex<HashMap<String, Shutdown>>,
 }
 
 impl AgentGate {
     pub fn new(verifier: pki::ClientVerifier, has_node: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        Self { verifier, has_node: Box::new(has_node), needs_addresses: true.into(), departures: Mutex::default() }
-    }
-
-    pub fn set_needs_addresses(&self, needs_addresses: bool) {
-        self.needs_addresses.store(needs_addresses, Ordering::Relaxed);
+        Self { verifier, has_node: Box::new(has_node), departures: Mutex::default() }
     }
 
     /// If the connection begins with a greeting, answers it and changes `origin` to what it says.
@@ -118,12 +111,7 @@ impl AgentGate {
         stream.read_exact(&mut signed).await?;
 
         let outcome = self.follow(&signed, origin);
-        let answer = match outcome {
-            Err(_) => REFUSED,
-            Ok(()) if self.needs_addresses.load(Ordering::Relaxed) => ACCEPTED_AND_NEEDS_ADDRESSES,
-            Ok(()) => ACCEPTED,
-        };
-        stream.write_u8(answer).await?;
+        stream.write_u8(if outcome.is_ok() { ACCEPTED } else { REFUSED }).await?;
         outcome
     }
 
@@ -143,6 +131,7 @@ impl AgentGate {
                     departures.retain(|name, _| (self.has_node)(name));
                 }
                 origin.client = address;
+                origin.local = None;
                 origin.agent_departure = Some(departures.entry(node.to_owned()).or_default().clone());
             }
         }

@@ -18,6 +18,8 @@ pub enum PlainHttp {
     #[default]
     Served,
     Redirected,
+    /// Redirected if the host has a certificate, which may be that of any Ingress or Gateway.
+    RedirectedIfCertified,
     Refused,
 }
 

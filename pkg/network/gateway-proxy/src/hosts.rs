@@ -8,7 +8,7 @@ use compact_str::CompactString;
 pub type Rank = usize;
 
 /// Finds the values for a host by a few hash lookups, however many there are.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ByHost<T> {
     exact: HashMap<CompactString, T>,
     /// By the part after `*.`.

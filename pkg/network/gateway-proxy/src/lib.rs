@@ -55,6 +55,7 @@ mod transport;
 pub mod trusted_proxies;
 pub mod types;
 pub mod variables;
+pub mod wildcards;
 
 pub const HTTP_PORT: u16 = 80;
 pub const HTTPS_PORT: u16 = 443;

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +59,15 @@ impl Listener {
             SocketAddr::V4(_) => sockopt::set_ip_freebind(&socket, true),
             SocketAddr::V6(_) => sockopt::set_ipv6_freebind(&socket, true),
         }?;
+        Self::bind_socket(socket, address)
+    }
+
+    /// Listens on a free port for the connections that the kernel's rules divert there. They keep their own addresses.
+    pub fn bind_transparent(address: IpAddr) -> io::Result<Self> {
+        let address = SocketAddr::new(address, 0);
+        let socket = Self::socket(address)?;
+        // The option of IPv4 counts for both families.
+        socket2::SockRef::from(&socket).set_ip_transparent_v4(true)?;
         Self::bind_socket(socket, address)
     }
 
@@ -145,13 +154,11 @@ struct ListenerState {
 
 impl ListenerState {
     async fn run(&self, mut stream: TcpStream, client: SocketAddr, activity: &Arc<ConnectionActivity>) {
-        let Some((site, listener_handle)) =
-            stream.local_addr().ok().and_then(|local| self.listener_handles.load().find(local))
-        else {
-            return;
-        };
+        let Ok(local) = stream.local_addr() else { return };
+        let Some((site, listener_handle)) = self.listener_handles.load().find(local) else { return };
         watch_over(&stream);
         let mut origin = ClientConnection::new(client.ip(), site, listener_handle.tls.is_some());
+        origin.local = Some(local.ip().to_canonical());
         if self.find_client(&mut stream, &mut origin, &listener_handle.stop).await.is_none() {
             return;
         }

@@ -22,6 +22,11 @@ pub enum EventNotice {
     Closed(String),
     /// One path does.
     PathClosed(String),
+    /// A route, a listener or a certificate is not served, so that a protection holds.
+    Withheld {
+        cause: String,
+        remedy: String,
+    },
     Shadowed(String),
     Ignored(String),
     NotServed(String),
@@ -44,6 +49,7 @@ impl EventNotice {
         match self {
             Self::Closed(why) => ("RouteClosed", format!("All routes of this Ingress answer 503: {why}")),
             Self::PathClosed(why) => ("RouteClosed", format!("A route of this Ingress answers 503: {why}")),
+            Self::Withheld { cause, remedy } => ("RouteClosed", format!("Not served: {cause}. {remedy}")),
             Self::Shadowed(why) => ("PathShadowed", format!("A protection has no effect: {why}")),
             Self::NoBackend(why) => ("BackendNotFound", format!("A backend cannot answer: {why}")),
             Self::BadCertificate(why) => (
@@ -87,6 +93,10 @@ impl PendingNotices {
         for (object, (regarding, notices)) in &other.0 {
             notices.iter().for_each(|notice| self.push(object.clone(), regarding.clone(), notice.clone()));
         }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = (&ObjectReference, &EventNotice)> {
+        self.0.values().flat_map(|(regarding, notices)| notices.iter().map(move |notice| (regarding, notice)))
     }
 
     pub fn by_namespace(self) -> HashMap<String, Self> {

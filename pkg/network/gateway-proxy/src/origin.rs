@@ -21,6 +21,8 @@ pub struct ClientConnection {
     pub forwarded_host: Option<HeaderValue>,
     /// Where the gateway has accepted the connection.
     pub site: ListenerAddress,
+    /// The address that the client has connected to. `None` if that is one of another node.
+    pub local: Option<IpAddr>,
     /// The host that the gateway was asked for in the TLS handshake.
     pub server_name: Option<Arc<str>>,
     /// If an agent forwards the connection, the signal that it is about to stop.
@@ -37,6 +39,7 @@ impl ClientConnection {
             port: site.port,
             forwarded_host: None,
             site,
+            local: None,
             server_name: None,
             agent_departure: None,
         }

@@ -17,7 +17,7 @@ pub fn is_shared_with(annotations: &BTreeMap<String, String>, namespace: &str) -
     Some(names(annotations.get(SHARED_WITH)?, namespace))
 }
 
-fn names(namespaces: &str, wanted: &str) -> bool {
+pub(crate) fn names(namespaces: &str, wanted: &str) -> bool {
     list(namespaces).any(|name| name == "*" || name == wanted)
 }
 

@@ -1,4 +1,10 @@
 //! Which annotations belong to ingress controllers, and which of them may restrict access.
+//!
+//! People misspell protections, so one rule judges the names under all prefixes, by their letters and digits alone.
+
+use strsim::osa_distance;
+
+use crate::snippets::keeps_nobody_out;
 
 /// The ends of the domains under which ingress controllers have their annotations.
 const CONTROLLERS: [&str; 13] = [
@@ -16,52 +22,84 @@ const CONTROLLERS: [&str; 13] = [
     "projectcontour.io",
     "ingress.pomerium.io",
 ];
+/// A prefix with one of these, give or take a letter, is meant for an ingress controller.
+const CONTROLLER_NAMES: [&str; 4] = ["ingress", "nginx", "traefik", "haproxy"];
 /// An annotation with one of these in its name may restrict access. Snippets and middlewares can do anything.
-const PROTECTING: &str = "auth allow whitelist deny blacklist blocklist block- cidrs source-range snippet config-backend \
-                          middlewares plugin polic jwt oidc security waf owasp app-protect client-ca tls.options \
-                          proxy-ssl-verify proxy-ssl-secret ssl-redirect redirect-to-https entrypoints";
+const PROTECTING: &str = "auth login passw access allow whitelist deny blacklist block cidr sourcerange iprange ipfilter \
+                          restrict firewall private internal snippet configbackend middleware plugin polic jwt oidc ldap \
+                          saml security waf owasp appprotect clientca clientcert mtls verifyclient tlsoptions \
+                          proxysslverify proxysslsecret sslredirect redirecttohttps entrypoint";
 /// These only look as if they did, or are details of a protection that has an annotation of its own.
-const HARMLESS: &str = "auth-cache auth-keepalive auth-always-set-cookie auth-realm auth-tls-error-page verify-depth \
-                        auth-tls-pass-certificate cors- limit-whitelist limit-allowlist modsecurity-transaction-id \
-                        referrer-policy content-security-policy ssl-policy ssl-redirect-port ssl-redirect-code \
-                        allow_websockets allow_spdy";
+const HARMLESS: &str = "authcache authkeepalive authalwayssetcookie authrealm authtlserrorpage verifydepth \
+                        authtlspasscertificate cors controlallow controlexpose controlmaxage accesslog limitwhitelist \
+                        limitallowlist ignoredcidrs modsecuritytransactionid referrerpolicy contentsecuritypolicy \
+                        sslpolicy sslredirectport sslredirectcode allowwebsockets allowspdy allowsnippet";
+/// The usual protections. A name that is close to one of these stands for it, under any prefix.
+const USUAL_NAMES: &str = "allowlist-source-range whitelist-source-range denylist-source-range auth-type auth-secret \
+                           auth-url auth-signin auth-tls-secret server-snippet configuration-snippet ssl-redirect \
+                           force-ssl-redirect ingress.allow-http router.middlewares router.entrypoints router.tls";
+/// A name may differ from a usual one in one of so many letters.
+const LETTERS_PER_MISTAKE: usize = 5;
 
 /// The annotation of an Ingress or a Service that lists the other namespaces that may use it, or `*`.
 pub const SHARED_WITH: &str = "coracle.io/shared-with";
 
-/// The annotations of ingress-nginx that can restrict access. It ignores names that it does not know.
-const PROTECTING_IN_NGINX: &str = "allowlist-source-range whitelist-source-range denylist-source-range auth-type \
-    auth-secret auth-secret-type auth-url auth-method auth-proxy-set-headers auth-request-redirect auth-response-headers \
-    auth-signin auth-signin-redirect-param auth-snippet auth-tls-secret auth-tls-match-cn auth-tls-verify-client \
-    enable-global-auth configuration-snippet server-snippet stream-snippet modsecurity-snippet enable-modsecurity \
-    enable-owasp-core-rules proxy-ssl-secret proxy-ssl-verify ssl-redirect force-ssl-redirect";
+/// The letters and digits of a name, without its prefix and in lower case.
+fn letters_of(key: &str) -> String {
+    let name = key.split_once('/').map_or(key, |(_, name)| name);
+    name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
+}
 
+/// The usual protection that the writer of this annotation has probably meant.
+pub fn meant_name(key: &str) -> Option<&'static str> {
+    let written = letters_of(key);
+    USUAL_NAMES.split(' ').find(|usual| {
+        let usual = letters_of(usual);
+        let mistakes = usual.len() / LETTERS_PER_MISTAKE;
+        usual.len().abs_diff(written.len()) <= mistakes && osa_distance(&usual, &written) <= mistakes
+    })
+}
+
+/// Besides all annotations under the prefixes of controllers, these are the protections under a wrong or missing prefix.
 pub fn is_of_controller(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
     let domain = key.split_once('/').map_or("", |(domain, _)| domain);
-    key == "kubernetes.io/ingress.allow-http" || CONTROLLERS.iter().any(|end| domain.ends_with(end))
+    CONTROLLERS.iter().any(|end| domain.ends_with(end))
+        || (may_protect(&key) && (names_controller(&key) || meant_name(&key).is_some()))
+}
+
+fn names_controller(key: &str) -> bool {
+    let prefix = key.rsplit_once(['/', '.']).map_or(key, |(prefix, _)| prefix);
+    let is_close =
+        |word: &str| CONTROLLER_NAMES.iter().any(|name| word.contains(name) || osa_distance(word, name) <= 1);
+    key.starts_with("coracle.") || prefix.split(['/', '.', '-', '_']).any(is_close)
 }
 
 pub fn may_protect(key: &str) -> bool {
-    if let Some(name) = key.strip_prefix("nginx.ingress.kubernetes.io/") {
-        return PROTECTING_IN_NGINX.split(' ').any(|known| known == name);
-    }
-
-    let name = key.split_once('/').map_or(key, |(_, name)| name);
+    let name = letters_of(key);
     let has_any = |words: &str| words.split(' ').any(|word| name.contains(word));
-    has_any(PROTECTING) && !has_any(HARMLESS)
+    !has_any(HARMLESS) && (has_any(PROTECTING) || meant_name(key).is_some())
 }
 
-/// Whether a route must be closed because the gateway does not implement this annotation.
+/// Whether the annotation turns on something that may be a protection.
 pub fn asks_for_protection(key: &str, value: &str) -> bool {
     let is_off = ["false", "off", "none"].iter().any(|word| value.eq_ignore_ascii_case(word));
-    may_protect(key) && !value.is_empty() && (!is_off || key.contains("allow"))
+    let is_on = !value.is_empty() && (!is_off || letters_of(key).contains("allow"));
+    (is_on && may_protect(key)) || value.eq_ignore_ascii_case("internal")
+}
+
+/// Whether a route must be closed if the gateway does not apply this annotation.
+pub fn closes_if_unread(key: &str, value: &str) -> bool {
+    asks_for_protection(key, value) && !(letters_of(key).contains("snippet") && keeps_nobody_out(value))
 }
 
 /// The annotations that may keep clients out, with whichever controller. The choice of HTTPS keeps nobody out.
 pub fn restrictions(annotations: &std::collections::BTreeMap<String, String>) -> impl Iterator<Item = &str> {
     let restricts = |key: &str, value: &str| {
-        let is_about_tls = ["redirect", "allow-http", "proxy-ssl"].iter().any(|word| key.contains(word))
-            || (key.ends_with("entrypoints") && value.contains("web"));
+        let name = letters_of(key);
+        let is_about_tls = ["redirect", "allowhttp", "proxyssl"].iter().any(|word| name.contains(word))
+            || name == "routertls"
+            || (name.ends_with("entrypoints") && value.contains("web"));
         is_of_controller(key) && asks_for_protection(key, value.trim()) && !is_about_tls
     };
     annotations.iter().filter(move |(key, value)| restricts(key, value)).map(|(key, _)| key.as_str())

@@ -61,6 +61,8 @@ struct RequestInfo<'a> {
     /// The origin for address lists and limits. As in Traefik, the proxies in its values do not count for them.
     visitor: &'a ClientConnection,
     snippets: Option<&'a SnippetEffects>,
+    /// Whether a request for a route with a guard has come without TLS, although its host has a certificate.
+    could_use_tls: bool,
 }
 
 impl RequestInfo<'_> {
@@ -105,7 +107,7 @@ type Outcome = Result<Response<ResponseBody>, RequestRefusal>;
 pub struct Proxy {
     pub identity: Arc<SourceIdentity>,
     pub trusted_proxies: TrustedProxies,
-    /// `None` unless agents forward their ports.
+    /// Takes the connections that other nodes forward.
     pub agents: Option<AgentGate>,
     routes: ArcSwap<Routes>,
     /// `TOKEN.THUMBPRINT` by host.
@@ -203,17 +205,26 @@ impl Proxy {
             return redirected_to_https(status, &name, merged.as_ref().unwrap_or(request.uri()), origin);
         }
         // Traefik merges slashes before it looks for a route, and the backend gets that path.
-        let is_for_traefik = |uri: &Uri| routes.is_for_traefik(&origin.site, &name, uri.path(), &request);
+        let is_for_traefik = |uri: &Uri| routes.is_for_traefik(origin, &name, uri.path(), &request);
         if let Some(merged) = merged.filter(|merged| is_for_traefik(merged) || is_for_traefik(request.uri())) {
             *request.uri_mut() = merged;
         }
         let mut found = routes.find(origin, &name, &request)?;
-        let mut asked = RequestInfo { host: host.as_ref(), name: &name, prefix: 0, origin, visitor, snippets: None };
+        let mut asked = RequestInfo {
+            host: host.as_ref(),
+            name: &name,
+            prefix: 0,
+            origin,
+            visitor,
+            snippets: None,
+            could_use_tls: false,
+        };
         let mut effects = None;
         if found.rule.snippets.is_some() {
             let followed = rerouting::follow(&routes, request, &mut found, &asked);
             (request, effects) = (followed.0, Some(followed.1));
         }
+        asked.could_use_tls = !origin.is_tls && found.rule.guard.is_some() && routes.certificates.is_certified(&name);
         drop(routes);
         let MatchedRule { rule, prefix, owner } = found;
         if rule.peer_ranges.as_ref().is_some_and(|ranges| !ranges.admit(connection)) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use http::{Request, StatusCode};
 
+use crate::certificates::ServerNames;
 use crate::dialect::IngressDialect;
 use crate::hosts::{ByHost, Rank, preferred};
 use crate::ingress_hosts::{IngressHosts, IngressRoute, RankedRoute};
@@ -18,6 +19,7 @@ use crate::table::RoutingTable;
 use crate::target::{AMBIGUOUS_PATH, decoded, lenient_readings};
 use crate::trusted_proxies::TrustedProxies;
 use crate::variables::RouteVariables;
+use crate::wildcards::WildcardRights;
 
 /// The hosts whose pods end TLS themselves.
 pub type PassthroughHosts = HashMap<String, Arc<Rule>>;
@@ -48,6 +50,8 @@ pub struct PortRoutes {
     /// They apply the `server-snippet` of a host to the requests that no route matches.
     pub snippet_routes: Arc<ByHost<IngressRoute>>,
     pub passthrough: Arc<PassthroughHosts>,
+    /// Empty at an address that one Gateway has alone.
+    pub wildcards: Arc<WildcardRights>,
 }
 
 impl PortRoutes {
@@ -63,8 +67,12 @@ impl PortRoutes {
 
     /// Between the Gateways of different namespaces, the more precise host counts, then the longer path, then the older route.
     pub fn find_route(&self, host: &str, path: &str, accepts: &dyn Fn(&Route) -> bool) -> Option<(Rank, &Route)> {
-        let best_of_namespaces = self.listeners.values().filter_map(|listeners| {
+        let best_of_namespaces = self.listeners.iter().filter_map(|(namespace, listeners)| {
             let (rank, table) = listeners.find(host).next()?;
+            // A Gateway decides itself which namespaces get its hosts.
+            let has_host = self.wildcards.admit(host, namespace);
+            let accepts =
+                |route: &Route| (has_host || self.wildcards.admit(host, &route.owner.namespace)) && accepts(route);
             let (of_route, found) = table.find(host, path, |routes| routes.iter().find(|route| accepts(route)))?;
             Some((rank.max(of_route), found))
         });
@@ -74,10 +82,19 @@ impl PortRoutes {
     }
 
     /// Returns the route with the more precise host if both an Ingress and a route of a Gateway match.
-    fn find<B>(&self, host: &str, path: &str, request: &Request<B>, rights: &ChallengeRights) -> Option<MatchedRule> {
-        let admits = |owner: &RouteOwner| rights.admit(host, path, &owner.namespace);
-        let of_gateway =
-            self.find_route(host, path, &|route| admits(&route.owner) && route.conditions.are_met_by(path, request));
+    fn find<B>(
+        &self,
+        origin: &ClientConnection,
+        host: &str,
+        path: &str,
+        request: &Request<B>,
+        rights: &ChallengeRights,
+    ) -> Option<MatchedRule> {
+        let may_answer = |owner: &RouteOwner| rights.admit(host, path, &owner.namespace);
+        let admits = |owner: &RouteOwner| may_answer(owner) && self.wildcards.admit(host, &owner.namespace);
+        let of_gateway = self.find_route(host, path, &|route| {
+            may_answer(&route.owner) && route.is_at(origin.local) && route.conditions.are_met_by(path, request)
+        });
         let of_gateway = of_gateway.map(|(rank, route)| {
             (rank, MatchedRule { rule: route.rule.clone(), prefix: route.prefix, owner: route.owner.clone() })
         });
@@ -111,6 +128,8 @@ fn comes_before((rank, ingress): RankedRoute<'_>, route: &MatchedRule, path: &st
 pub struct Routes {
     pub sites: HashMap<ListenerAddress, PortRoutes>,
     pub challenge_rights: ChallengeRights,
+    /// Those of the Ingresses' port for HTTPS.
+    pub certificates: ServerNames,
     /// The port that sends all clients to HTTPS.
     pub redirecting_port: Option<u16>,
     /// Those of the flags together with those in the values for Traefik.
@@ -121,8 +140,11 @@ pub struct Routes {
 
 impl Routes {
     /// Whether the request would reach a route of the class `traefik` if it had this path.
-    pub fn is_for_traefik<B>(&self, site: &ListenerAddress, host: &str, path: &str, request: &Request<B>) -> bool {
-        let found = self.sites.get(site).and_then(|port| port.find(host, path, request, &self.challenge_rights));
+    pub fn is_for_traefik<B>(&self, origin: &ClientConnection, host: &str, path: &str, request: &Request<B>) -> bool {
+        let found = self
+            .sites
+            .get(&origin.site)
+            .and_then(|port| port.find(origin, host, path, request, &self.challenge_rights));
         found.is_some_and(|found| found.rule.dialect == IngressDialect::Traefik)
     }
 
@@ -142,7 +164,11 @@ impl Routes {
 
         let path = question.uri().path();
         let port = self.sites.get(&origin.site);
-        let candidates = port.into_iter().flat_map(|port| port.ingresses.candidates(host, path));
+        let candidates = port.into_iter().flat_map(|port| {
+            port.ingresses
+                .candidates(host, path)
+                .filter(|(_, route)| port.wildcards.admit(host, &route.owner.namespace))
+        });
         let deciders = candidates
             .filter(|(_, route)| !asker.location_path.as_bytes().starts_with(route.spelt_part(path.as_bytes())));
         let oldest = deciders.min_by_key(|(rank, route)| {
@@ -164,7 +190,7 @@ impl Routes {
         {
             return Err(RequestRefusal(StatusCode::MISDIRECTED_REQUEST, "this connection is for other hosts"));
         }
-        let find = |path: &str| port?.find(host, path, request, &self.challenge_rights);
+        let find = |path: &str| port?.find(origin, host, path, request, &self.challenge_rights);
         let path = request.uri().path();
         let found =
             find(path).ok_or(if self.is_partial { RequestRefusal::LOADING } else { RequestRefusal::NO_ROUTE })?;

@@ -1,5 +1,6 @@
 //! What happens to the requests of a route: filters, and backends with weights.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
@@ -95,6 +96,14 @@ pub struct Route {
     pub prefix: usize,
     pub rule: Arc<Rule>,
     pub owner: Arc<RouteOwner>,
+    /// Those of the machines' addresses that its Gateway has chosen. `None` means all.
+    pub addresses: Option<Arc<[IpAddr]>>,
+}
+
+impl Route {
+    pub fn is_at(&self, local: Option<IpAddr>) -> bool {
+        self.addresses.as_ref().is_none_or(|chosen| local.is_some_and(|local| chosen.contains(&local)))
+    }
 }
 
 /// A backend and its share of the requests.

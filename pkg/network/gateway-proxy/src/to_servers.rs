@@ -1,4 +1,4 @@
-//! An agent's side of `ingress-on-agents`: it passes the bytes of each connection to a server's gateway, and reads none.
+//! The side of an agent with `ingress-on-agents`, and of a node that restarts: it passes the bytes of each connection to a server's gateway, and reads none.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
@@ -14,13 +14,14 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use reachability::{Peers, UnreachablePeers};
 use rustix::net::sockopt;
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::watch_over;
-use crate::from_agents::{Greeting, GreetingError, greet};
+use crate::from_agents::{FIRST_BYTE, Greeting, GreetingError, greet};
 use crate::listener::{DRAIN_LIMIT, HEAD_LIMIT, Listener};
 
 /// After this time without an answer, the next server is asked too. RFC 8305 has the same delay.
@@ -32,7 +33,7 @@ const FAREWELL_LIMIT: Duration = Duration::from_millis(500);
 const UNREAD_MILLIS: u32 = 600_000;
 
 /// An address of a server with a gateway.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct GatewayServer {
     pub node: String,
     pub address: IpAddr,
@@ -61,7 +62,6 @@ pub struct Forwarder {
 struct OpenServer {
     server: GatewayServer,
     stream: TcpStream,
-    needs_addresses: bool,
 }
 
 impl Forwarder {
@@ -69,9 +69,12 @@ impl Forwarder {
         Self { identity, peers, servers: ArcSwap::default(), failures: Notify::new() }
     }
 
-    /// Forwards the connections of `listener` until `stop`. Open requests go on for a while.
-    pub async fn serve(self: Arc<Self>, listener: Listener, stop: Shutdown) {
+    /// Forwards the connections that `listener` gets for one of `ports`, until `stop`. Open requests go on for a while.
+    pub async fn serve(self: Arc<Self>, listener: Listener, ports: Vec<u16>, stop: Shutdown) {
         let accepting = listener.accept(&stop, |stream, _, slot| {
+            if !stream.local_addr().is_ok_and(|local| ports.contains(&local.port())) {
+                return;
+            }
             let (forwarder, end) = (self.clone(), stop.clone());
             stop.spawn(async move { slot.hold(forwarder.forward(stream, &slot.activity, &end)).await });
         });
@@ -84,7 +87,12 @@ impl Forwarder {
         // Connections work without this setting, too.
         let _ = sockopt::set_tcp_user_timeout(&stream, UNREAD_MILLIS);
         // Health checks connect and leave, and idle connections give way to others.
-        let Some(Ok(Ok(1..))) = stop.race(timeout(HEAD_LIMIT, stream.peek(&mut [0]))).await else { return };
+        let mut first = [FIRST_BYTE];
+        let Some(Ok(Ok(1..))) = stop.race(timeout(HEAD_LIMIT, stream.peek(&mut first))).await else { return };
+        // Another node takes this one for a gateway, and must ask the next. Two would pass a client back and forth.
+        if first == [FIRST_BYTE] {
+            return;
+        }
         let _running = activity.begin();
         let drained = async {
             stop.triggered().await;
@@ -132,14 +140,12 @@ impl Forwarder {
         self.open(std::net::Ipv4Addr::LOCALHOST.into(), port).await.map(drop)
     }
 
-    /// Asks all servers to end this agent's connections after their next response. Returns whether clients may come to a
-    /// server without their addresses meanwhile.
-    pub async fn say_farewell(&self, port: u16) -> bool {
-        let Ok(greeting) = Greeting::Leaving.sign(&self.identity) else { return false };
+    /// Asks all servers to end this node's connections after their next response.
+    pub async fn say_farewell(&self, port: u16) {
+        let Ok(greeting) = Greeting::Leaving.sign(&self.identity) else { return };
         let servers = self.servers.load_full();
         let farewells = servers.iter().map(|server| timeout(FAREWELL_LIMIT, open_at(server, port, &greeting)));
-        let answers: Vec<OpenServer> = join_all(farewells).await.into_iter().flatten().flatten().collect();
-        !answers.is_empty() && answers.iter().all(|open| !open.needs_addresses)
+        join_all(farewells).await;
     }
 
     /// The first server that accepts the client.
@@ -168,8 +174,8 @@ async fn open_at(server: &GatewayServer, port: u16, greeting: &[u8]) -> Result<O
     let opening = async {
         let mut stream = TcpStream::connect(address).await?;
         watch_over(&stream);
-        let needs_addresses = greet(&mut stream, greeting).await?;
-        Ok(OpenServer { server: server.clone(), stream, needs_addresses })
+        greet(&mut stream, greeting).await?;
+        Ok(OpenServer { server: server.clone(), stream })
     };
     let outcome =
         timeout(GREETING_LIMIT, opening).await.unwrap_or(Err(io::Error::from(io::ErrorKind::TimedOut).into()));

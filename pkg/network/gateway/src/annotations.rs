@@ -13,7 +13,7 @@ use gateway_proxy::cors::CorsPolicy;
 use gateway_proxy::external_auth::AuthSettings;
 use gateway_proxy::guard::SourceRanges;
 use gateway_proxy::notices::EventNotice;
-use gateway_proxy::protections::{asks_for_protection, is_of_controller};
+use gateway_proxy::protections::{asks_for_protection, closes_if_unread, is_of_controller, may_protect, meant_name};
 use gateway_proxy::rewrites::{RewriteTarget, Rewrites};
 use gateway_proxy::rule::RequestLimits;
 use gateway_proxy::snippets::{Snippet, SnippetPlace};
@@ -65,6 +65,8 @@ pub struct IngressSettings {
     pub passwords: Option<PasswordSource>,
     pub external: Option<Arc<AuthSettings>>,
     pub https: HttpsUse,
+    /// Whether HTTP is redirected for all hosts with a certificate, so that no login is sent in the clear.
+    pub redirects_login: bool,
     pub uses_regex: bool,
     pub rewrites: Rewrites,
     pub protocol: Option<BackendProtocol>,
@@ -88,8 +90,9 @@ impl IngressSettings {
     pub fn read(annotations: &BTreeMap<String, String>, dialect: IngressDialect) -> Self {
         let of_controllers = || annotations.iter().filter(|(key, _)| is_of_controller(key));
         let mut reader = AnnotationReader::new(of_controllers().filter(|(key, _)| counts(key, dialect)));
-        for (key, _) in of_controllers().filter(|(key, _)| !counts(key, dialect)) {
-            reader.report(false, format!("the class traefik does not read the annotation {key}"));
+        for (key, value) in of_controllers().filter(|(key, _)| !counts(key, dialect)) {
+            let problem = format!("the class traefik does not read the annotation {key}");
+            reader.report(closes_if_unread(key, value.trim()), problem);
         }
         if reader.is_empty() {
             let https = usual_https(dialect);
@@ -106,14 +109,20 @@ impl IngressSettings {
         reader.skip(CERT_RESOLVER);
         let is_path = |text: &str| text.starts_with('/') && text != "/" && VariableTemplate::new(text).is_ok();
         let affinity = CookieAffinity::of_nginx(&mut reader);
+        let (passwords, external) = (passwords(&mut reader), external(&mut reader).map(Arc::new));
+        let redirect = ssl_redirect(&mut reader);
+        let https = https(&mut reader, dialect, redirect);
         Self {
             dialect,
             is_annotated: true,
             router,
             ranges: Arc::new(source_ranges(&mut reader)),
-            passwords: passwords(&mut reader),
-            external: external(&mut reader).map(Arc::new),
-            https: if router.serves_http { https(&mut reader, dialect) } else { HttpsUse::Only },
+            redirects_login: (passwords.is_some() || external.is_some())
+                && redirect != Some(false)
+                && router.serves_https,
+            passwords,
+            external,
+            https: if router.serves_http { https } else { HttpsUse::Only },
             uses_regex: reader.nginx("use-regex", flag) == Some(true),
             rewrites: rewrites(&mut reader),
             protocol: reader.nginx("backend-protocol", protocol),
@@ -149,11 +158,17 @@ impl IngressSettings {
 
     /// An annotation that the gateway cannot apply, and that protects all paths of the hosts, also those of other Ingresses.
     pub fn find_protection_of_host<'a>(&self, annotations: &'a BTreeMap<String, String>) -> Option<&'a str> {
-        let covers_host = |key: &str| match key.strip_prefix(NGINX) {
-            Some("auth-tls-secret") => !has_client_certificates_off(annotations),
-            name => name == Some("server-snippet") && self.server_snippet.is_none() && counts(key, self.dialect),
+        let covers_host = |key: &str, value: &str| match meant_name(key) {
+            Some("auth-tls-secret") => !has_client_certificates_off(annotations) && asks_for_protection(key, value),
+            Some("server-snippet")
+                if key.strip_prefix(NGINX) == Some("server-snippet") && counts(key, self.dialect) =>
+            {
+                self.server_snippet.is_none() && asks_for_protection(key, value)
+            }
+            Some("server-snippet") => closes_if_unread(key, value),
+            _ => false,
         };
-        let found = annotations.iter().find(|(key, value)| covers_host(key) && asks_for_protection(key, value.trim()));
+        let found = annotations.iter().find(|(key, value)| covers_host(key, value.trim()));
         found.map(|(key, _)| key.as_str())
     }
 }
@@ -182,11 +197,13 @@ pub fn check_annotations(annotations: &BTreeMap<String, String>, class: Option<&
     notices.into_iter().chain(resolver).filter_map(problem).collect()
 }
 
-/// Charts often have annotations for several controllers, and Traefik reads only its own. Those of ingress-nginx that
-/// name who may enter count all the same.
+/// Charts often have annotations for several controllers, and Traefik reads only its own. The protections of others count
+/// all the same, except for snippets, which need the order of paths that nginx has.
 fn counts(key: &str, dialect: IngressDialect) -> bool {
-    let admits = |name: &str| name.starts_with("auth-") || name.ends_with("-source-range");
-    dialect != IngressDialect::Traefik || key.starts_with(TRAEFIK) || key.strip_prefix(NGINX).is_some_and(admits)
+    dialect != IngressDialect::Traefik
+        || key.starts_with(TRAEFIK)
+        || key.strip_prefix(NGINX).is_some_and(|name| name.starts_with("auth-"))
+        || (may_protect(key) && !key.ends_with("-snippet"))
 }
 
 fn has_client_certificates_off(annotations: &BTreeMap<String, String>) -> bool {
@@ -282,11 +299,15 @@ fn usual_https(dialect: IngressDialect) -> HttpsUse {
     if dialect == IngressDialect::Nginx { HttpsUse::RedirectIfCertified } else { HttpsUse::Optional }
 }
 
-fn https(reader: &mut AnnotationReader<'_>, dialect: IngressDialect) -> HttpsUse {
+fn ssl_redirect(reader: &mut AnnotationReader<'_>) -> Option<bool> {
+    let older = reader.take("ingress.kubernetes.io/ssl-redirect", flag);
+    reader.nginx("ssl-redirect", flag).or(older)
+}
+
+fn https(reader: &mut AnnotationReader<'_>, dialect: IngressDialect, ssl_redirect: Option<bool>) -> HttpsUse {
     let is_secure_only = !RouterSettings::read_ports(reader).serves_http;
     let refuses_http = reader.take("kubernetes.io/ingress.allow-http", flag) == Some(false);
-    let older = reader.take("ingress.kubernetes.io/ssl-redirect", flag);
-    match (reader.nginx("force-ssl-redirect", flag), reader.nginx("ssl-redirect", flag).or(older)) {
+    match (reader.nginx("force-ssl-redirect", flag), ssl_redirect) {
         (Some(true), _) => HttpsUse::Redirect,
         (_, Some(true) | None) if dialect == IngressDialect::Nginx && !is_secure_only && !refuses_http => {
             usual_https(dialect)
@@ -343,7 +364,30 @@ mod tests {
             "closed nginx.ingress.kubernetes.io/auth-tls-secret default/ca",
             "closed nginx.ingress.kubernetes.io/configuration-snippet auth_basic home;",
             "silent nginx.ingress.kubernetes.io/configuration-snippet deny all;",
-            "ignored nginx.ingress.kubernetes.io/server-snippets deny all;",
+            "closed nginx.ingress.kubernetes.io/server-snippets deny all;",
+            "ignored nginx.ingress.kubernetes.io/server-snippets location / { proxy_set_header Host $host; }",
+            "closed nginx.ingress.kubernetes.io/server-snippets proxy_set_header Remote-User '';",
+            "closed nginx.ingress.kubernetes.io/allow-list-source-range 192.0.2.1",
+            "closed nginx.ingress.kubernetes.io/whitlist-sorce-range 192.0.2.1",
+            "closed nginx.ingress.kubernetes.io/Whitelist-Source-Range 192.0.2.1",
+            "closed nginx.ingress.kubernetes.io/atuh-url http://auth.example/",
+            "closed nginx.ingress.kubernetes.io/basicAuth users",
+            "closed NGINX.ingress.kubernetes.io/auth-url http://auth.example/",
+            "closed nginx.ingress.kubernets.io/allowed-ips 192.0.2.1",
+            "closed ngnix.io/allowed-ips 192.0.2.1",
+            "closed nginx.ingress.kubernetes.io.auth-type basic",
+            "closed kubernetes.io/whitelist-source-range 192.0.2.1",
+            "closed whitelist-source-range 192.0.2.1",
+            "closed traefik.ingress.kubernetes.io/router.midlewares auth",
+            "closed traefik.http.routers.web.middlewares auth",
+            "closed alb.ingress.kubernetes.io/scheme internal",
+            "ignored ingress.kubernetes.io/path-type prefix",
+            "ignored nginx.ingress.kubernetes.io/enable-access-log true",
+            "ignored nginx.ingress.kubernetes.io/secure-backends true",
+            "silent cert-manager.io/private-key-rotation-policy Always",
+            "silent helm.sh/resource-policy keep",
+            "silent gethomepage.dev/widget.password secret",
+            "silent author ada",
             "closed nginx.ingress.kubernetes.io/proxy-ssl-verify on",
             "closed nginx.ingress.kubernetes.io/force-ssl-redirect yes",
             "closed traefik.ingress.kubernetes.io/router.middlewares default-auth@kubernetescrd",

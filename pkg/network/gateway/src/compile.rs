@@ -13,6 +13,8 @@ use gateway_proxy::notices::EventNotice;
 use gateway_proxy::table::{PathMatch, RoutingTable};
 use gateway_proxy::types::{Ingress, IngressBackend, IngressPath, IngressTls, PortReference, ServiceBackend};
 
+use crate::acme_annotations::CertificateUser;
+
 /// How many paths of a host are checked for a rival. Each check can look at all paths.
 pub const PROBES_MAX: usize = 200;
 
@@ -66,6 +68,12 @@ impl<'a> PathClaim<'a> {
     pub fn has_tls(&self) -> bool {
         let has_host = |tls: &IngressTls| tls.hosts.is_empty() || tls.hosts.iter().any(|name| covers(name, self.host));
         self.ingress.spec.tls.iter().any(has_host)
+    }
+
+    /// Whether its Ingress names or orders a certificate for its host, which may not be there yet.
+    pub fn wants_certificate(&self) -> bool {
+        let is_ordered = self.ingress.spec.tls.is_empty() && CertificateUser::ingress(&self.ingress.metadata).asks();
+        self.has_tls() || (is_ordered && !self.host.is_empty())
     }
 
     pub fn is_challenge(&self) -> bool {

@@ -21,7 +21,6 @@ pub struct CompiledNamespace {
     /// For HTTP and for HTTPS.
     pub routes: [Arc<NamespaceRoutes>; 2],
     pub passthrough: PassthroughHosts,
-    pub has_address_lists: bool,
     pub notices: PendingNotices,
     /// Whether the next update may use it, unless the namespace has changed.
     pub is_reusable: bool,

@@ -1,99 +1,107 @@
 //! Where new connections go while this machine's Coracle restarts.
 //!
-//! The kernel passes them to another server's gateway. Where that is not possible it drops their first packet, which
-//! clients repeat, instead of refusing them. The rules expire by themselves if no next process removes them.
+//! The kernel passes them to the [relay](crate::relay), with their addresses and ports unchanged, so the machine's firewall
+//! judges them as before. Where that is not possible it drops their first packet, which clients repeat, instead of refusing
+//! them. The rules expire by themselves if no next process removes them.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use component_helpers::nodes::Node;
-use families::{Family, HasFamily as _};
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
+use families::HasFamily as _;
 use gateway_proxy::site::ListenerAddress;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use gateway_proxy::to_servers::GatewayServer;
 
+use crate::relay::{self, NodeCertificateFiles, RelayOrder};
 use crate::{Config, own_service};
 
 const TABLE: &str = "inet coracle_gateway";
-const SECONDS: u32 = 60;
-/// The time for another gateway to accept a connection.
-const ANSWER_LIMIT: Duration = Duration::from_millis(500);
+pub const DETOUR_TIME: Duration = Duration::from_secs(60);
 
-/// The addresses of the other servers with a gateway.
-pub fn other_servers(config: &Config) -> Vec<IpAddr> {
-    let nodes = config.informers.get::<Node>(own_service::gateway_nodes()).store().list();
-    nodes.iter().filter(|node| node.metadata.name != config.node).flat_map(|node| node.internal_addresses()).collect()
+/// What a machine has served until it stops.
+pub struct Detour<'a> {
+    /// The address that it listens on.
+    pub bound: IpAddr,
+    pub sites: &'a [ListenerAddress],
+    /// Addresses of the nodes that a Gateway has chosen.
+    pub chosen: &'a [IpAddr],
 }
 
-/// `bound` is the address that this machine listens on. One of `servers` would see this machine's address instead of the
-/// client's. So give none if the gateway needs that to decide whom it admits or trusts; connections then wait.
-pub async fn begin(bound: IpAddr, sites: &[ListenerAddress], servers: &[IpAddr]) {
-    let (v4, v6) = tokio::join!(find_other(servers, sites, Family::V4), find_other(servers, sites, Family::V6));
-    let others = Vec::from_iter(v4.into_iter().chain(v6));
-    match nft::apply(&script(bound, sites, &others)).await {
-        Ok(()) if others.is_empty() => {
-            tracing::info!("new connections to the Ingress controller wait for its next start")
+/// The other servers with a gateway.
+pub fn other_servers(config: &Config) -> Vec<GatewayServer> {
+    let nodes = config.informers.get::<Node>(own_service::gateway_nodes()).store().list();
+    let mut servers = Vec::new();
+    for node in nodes.iter().filter(|node| node.metadata.name != config.node) {
+        let (name, is_ready) = (&node.metadata.name, own_service::can_serve(node));
+        servers.extend(node.internal_addresses().map(|address| GatewayServer {
+            node: name.clone(),
+            address,
+            is_ready,
+        }));
+    }
+    servers
+}
+
+impl Detour<'_> {
+    pub async fn begin(&self, files: Option<&NodeCertificateFiles>, servers: Vec<GatewayServer>) {
+        let ports = Vec::from_iter(self.sites.iter().filter(|site| site.own.is_none()).map(|site| site.port));
+        if let Some(files) = files.filter(|_| !servers.is_empty() && !ports.is_empty()) {
+            match self.relay(&RelayOrder { files: files.clone(), servers, ports }).await {
+                Ok(()) => return tracing::info!("new connections to the Ingress controller go to another server"),
+                Err(error) => tracing::info!(%error, "cannot pass the Ingress controller's clients to another server"),
+            }
         }
-        Ok(()) => tracing::info!(to = ?others, "new connections to the Ingress controller go to another server"),
-        Err(error) => {
-            tracing::warn!(%error, "new connections to the Ingress controller are refused until its next start")
+        match nft::apply(&self.script(&[])).await {
+            Ok(()) => tracing::info!("new connections to the Ingress controller wait for its next start"),
+            Err(error) => {
+                tracing::warn!(%error, "new connections to the Ingress controller are refused until its next start")
+            }
         }
+    }
+
+    async fn relay(&self, order: &RelayOrder) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let listeners = relay::start(order).await?;
+        Ok(nft::apply(&self.script(&listeners)).await?)
+    }
+
+    fn script(&self, relay: &[SocketAddr]) -> String {
+        let ports: BTreeSet<_> = self.sites.iter().map(|site| site.port.to_string()).collect();
+        let ports = Vec::from_iter(ports).join(", ");
+        let to = |address: IpAddr| format!("{} daddr {address}", nft::prefix(address.family()));
+        let here = if self.bound.is_unspecified() { String::new() } else { to(self.bound) };
+
+        // Another gateway could not tell that a connection is for the address of one Gateway.
+        let own: BTreeSet<_> =
+            self.sites.iter().filter_map(|site| site.own).chain(self.chosen.iter().copied()).collect();
+        let mut rules = Vec::from_iter(own.into_iter().map(|address| format!("{} drop", to(address))));
+        for listener in
+            relay.iter().filter(|one| self.bound.is_unspecified() || self.bound.family() == one.ip().family())
+        {
+            let ip = nft::prefix(listener.ip().family());
+            rules.push(format!("{here} meta l4proto tcp tproxy {ip} to {listener} accept"));
+        }
+        rules.push(format!("{here} drop"));
+
+        let (seconds, rules) = (DETOUR_TIME.as_secs(), rules.join("; "));
+        // Services and host ports are translated first.
+        format!(
+            "add table {TABLE}
+delete table {TABLE}
+table {TABLE} {{
+    set ports {{ type inet_service; timeout {seconds}s; elements = {{ {ports} }}; }}
+    chain pass-on {{ {rules}; }}
+    chain new {{
+        type filter hook prerouting priority dstnat + 10;
+        tcp dport @ports tcp flags & (syn | ack) == syn fib daddr type local jump pass-on;
+    }}
+}}
+"
+        )
     }
 }
 
 /// Lets connections reach the gateway's ports on this machine again. Those that went elsewhere stay there.
 pub async fn end() {
     nft::remove(TABLE).await;
-}
-
-/// The other server whose gateway answers first.
-async fn find_other(servers: &[IpAddr], sites: &[ListenerAddress], family: Family) -> Option<IpAddr> {
-    let port = sites.iter().find(|site| site.own.is_none())?.port;
-    let mut attempts = FuturesUnordered::new();
-    for &address in servers.iter().filter(|address| address.family() == family) {
-        let connecting = timeout(ANSWER_LIMIT, TcpStream::connect(SocketAddr::new(address, port)));
-        attempts.push(async move { matches!(connecting.await, Ok(Ok(_))).then_some(address) });
-    }
-    loop {
-        if let Some(address) = attempts.next().await? {
-            return Some(address);
-        }
-    }
-}
-
-/// `bound` is the address that the gateway listens on.
-fn script(bound: IpAddr, sites: &[ListenerAddress], others: &[IpAddr]) -> String {
-    let ports: BTreeSet<_> = sites.iter().map(|site| site.port.to_string()).collect();
-    let ports = Vec::from_iter(ports).join(", ");
-    let to = |address: IpAddr| format!("{} daddr {address}", nft::prefix(address.family()));
-    let here = if bound.is_unspecified() { "fib daddr type local".to_owned() } else { to(bound) };
-    let new = "tcp dport @ports tcp flags & (syn | ack) == syn";
-    let mut rules = vec![format!("hold {new} {here} drop")];
-    // Another gateway could not tell which Gateway such a connection is for.
-    for own in sites.iter().filter_map(|site| site.own).collect::<BTreeSet<_>>() {
-        rules.extend([format!("pass-on {} return", to(own)), format!("hold {new} {} drop", to(own))]);
-    }
-    for other in others.iter().filter(|other| bound.is_unspecified() || bound.family() == other.family()) {
-        let ip = nft::prefix(other.family());
-        // The other server's own connections wait, so it never chooses this one in turn.
-        rules.push(format!("pass-on {new} {here} {ip} saddr != {other} dnat {ip} to {other}"));
-        rules.push(format!("way-back {new} {} ct status dnat masquerade fully-random", to(*other)));
-    }
-    let rules: Vec<_> = rules.iter().map(|rule| format!("add rule {TABLE} {rule}\n")).collect();
-    // Services and host ports are translated first.
-    format!(
-        "add table {TABLE}
-delete table {TABLE}
-table {TABLE} {{
-    set ports {{ type inet_service; timeout {SECONDS}s; elements = {{ {ports} }}; }}
-    chain pass-on {{ type nat hook prerouting priority dstnat + 10; }}
-    chain way-back {{ type nat hook postrouting priority srcnat + 10; }}
-    chain hold {{ type filter hook input priority filter; }}
-}}
-{}",
-        rules.concat()
-    )
 }

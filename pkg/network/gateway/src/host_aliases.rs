@@ -14,6 +14,7 @@ use crate::annotations::IngressSettings;
 use crate::budget::{RouteBudget, rules_size};
 use crate::class::OwnClasses;
 use crate::host_owners::{HostClaim, HostOwners, shared_with};
+use crate::wildcard_owners::HostUse;
 
 /// A host that only sends its clients to another.
 pub struct HostRedirect {
@@ -96,7 +97,9 @@ impl AliasExpansion<'_> {
         let is_own = self.users.get(name).is_some_and(|users| users.contains_key(&asker.metadata.namespace));
         let asks = CertificateUser::ingress(&asker.metadata).asks();
         let claim = HostClaim { host: name, by: &asker.metadata, has_root: true, asks, trusted };
-        !is_own && self.owners.claim(claim)
+        !is_own
+            && HostUse::of_ingress(name, &asker.metadata).enter(&mut self.owners.wildcards, None, self.findings)
+            && self.owners.claim(claim)
     }
 
     fn add_aliases(&mut self, asker: &Ingress, host: &str, aliases: &[String], trusted: &[NamespaceList]) {

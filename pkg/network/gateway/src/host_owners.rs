@@ -17,6 +17,7 @@ use component_helpers::meta::DetailedMeta;
 use gateway_proxy::owner::{ChallengeRights, NamespaceList};
 use gateway_proxy::protections::SHARED_WITH;
 use gateway_proxy::types::Ingress;
+use gateway_proxy::wildcards::WildcardRights;
 
 use crate::acme_annotations::CertificateUser;
 use crate::compile::PathClaim;
@@ -91,11 +92,13 @@ pub struct HostOwners {
     claims: HashMap<CompactString, HostClaims>,
     /// Those of the hosts that nobody has claimed yet.
     holders: CertificateHolders,
+    /// Only the namespaces that these admit may claim a host at the shared addresses.
+    pub wildcards: WildcardRights,
 }
 
 impl HostOwners {
-    pub fn new(ingresses: &[Arc<Ingress>], holders: CertificateHolders) -> Self {
-        let mut owners = Self { claims: HashMap::with_capacity(ingresses.len()), holders };
+    pub fn new(ingresses: &[Arc<Ingress>], holders: CertificateHolders, wildcards: WildcardRights) -> Self {
+        let mut owners = Self { claims: HashMap::with_capacity(ingresses.len()), holders, wildcards };
         for ingress in ingresses {
             let asks = CertificateUser::ingress(&ingress.metadata).asks();
             let trusted = &shared_with(&ingress.metadata);
@@ -103,7 +106,9 @@ impl HostOwners {
                 PathClaim::of_paths(ingress).filter(PathClaim::has_all_paths).map(|claim| claim.host).collect();
             for host in ingress.spec.rules.iter().map(|rule| rule.host.as_str()) {
                 let has_root = roots.contains(host) || ingress.spec.default_backend.is_some();
-                owners.claim(HostClaim { host, by: &ingress.metadata, has_root, asks, trusted });
+                if owners.wildcards.admit(host, &ingress.metadata.namespace) {
+                    owners.claim(HostClaim { host, by: &ingress.metadata, has_root, asks, trusted });
+                }
             }
         }
         owners
@@ -155,7 +160,7 @@ impl HostOwners {
 
     /// Whether the host belongs to another namespace than this one.
     pub fn is_guest(&self, host: &str, namespace: &str) -> bool {
-        self.namespace_of(host).is_some_and(|owner| owner != namespace)
+        self.namespace_of(host).map_or_else(|| !self.wildcards.admit(host, namespace), |owner| owner != namespace)
     }
 
     /// The Secret that alone keeps the host for a namespace that no longer asks for it.
@@ -184,9 +189,15 @@ impl HostOwners {
         rights
     }
 
+    /// A namespace may bring a certificate for another's wildcard, because only its own hosts get that one.
+    fn may_certify(&self, host: &str, namespace: &str) -> bool {
+        host.starts_with('*') || self.wildcards.admit(host, namespace)
+    }
+
     /// Removes the certificates with which a guest would replace that of a host: one of the owner, or an older one.
     /// `hosts` has the oldest first.
     pub fn keep_own_certificates(&self, hosts: &mut Vec<(String, ObjectKey)>) {
+        hosts.retain(|(host, secret)| self.may_certify(host, &secret.namespace));
         let all: HashSet<_> = hosts.iter().map(|(host, secret)| (host.clone(), secret.namespace.to_string())).collect();
         let mut first = HashMap::new();
         hosts.retain(|(host, secret)| {

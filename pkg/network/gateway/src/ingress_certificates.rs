@@ -15,6 +15,7 @@ use crate::certificate_wishes::CertificateWishes;
 use crate::compile::{PathClaim, find_tls_hosts};
 use crate::path_routes::ServedIngresses;
 use crate::served_certificates::{TlsHost, UnusableSecret};
+use crate::wildcard_owners::WildcardCertificate;
 
 pub fn server_names(
     served: &ServedIngresses<'_>,
@@ -33,6 +34,23 @@ pub fn server_names(
     hosts.retain(|(host, secret)| served.owners.is_guest(host, &secret.namespace));
     names.hosts_of_guests.extend(hosts.into_iter().map(|(host, _)| host));
     names
+}
+
+pub fn wildcard_certificates<'a>(
+    served: &ServedIngresses<'a>,
+    secrets: &Store<Secret>,
+    cache: &mut SecretCache,
+) -> Vec<WildcardCertificate<'a>> {
+    let mut found = Vec::new();
+    for ingress in served.all.iter().filter(|ingress| !ingress.spec.tls.is_empty()) {
+        let user = CertificateUser::ingress(&ingress.metadata);
+        let hosts = find_tls_hosts(std::slice::from_ref(ingress)).into_iter();
+        for (host, secret) in hosts.filter(|(host, _)| host.starts_with("*.")) {
+            let key = cache.get(&secret, secrets.get_key(&secret).as_deref());
+            found.extend(key.ok().map(|key| WildcardCertificate { host, user, key }));
+        }
+    }
+    found
 }
 
 /// The hosts that the Ingresses serve at their port for HTTPS. `cache` has seen [`server_names`] in this round.

@@ -33,8 +33,6 @@ use crate::sources::IngressSources;
 pub struct IngressRoutes {
     pub http: PortRoutes,
     pub https: PortRoutes,
-    /// Whether an Ingress admits or limits clients by their addresses.
-    pub has_address_lists: bool,
 }
 
 impl IngressRoutes {
@@ -54,13 +52,11 @@ impl IngressRoutes {
 
         let mut ports = [served.all.len(); 2].map(IngressHosts::with_capacity);
         let mut passthrough = PassthroughHosts::new();
-        let mut has_address_lists = served.traefik_ranges.is_some();
         for namespace in compiled.all() {
             for (port, routes) in ports.iter_mut().zip(&namespace.routes) {
                 port.add(&namespace.hosts, routes);
             }
             passthrough.extend(namespace.passthrough.clone());
-            has_address_lists |= namespace.has_address_lists;
             findings.extend(&namespace.notices);
         }
         for ingresses in by_namespace(&missing).values() {
@@ -74,7 +70,7 @@ impl IngressRoutes {
             passthrough: passthrough.clone(),
             ..PortRoutes::default()
         });
-        Self { http, https, has_address_lists }
+        Self { http, https }
     }
 }
 
@@ -156,7 +152,6 @@ fn compile_namespace(namespace: &str, ingresses: &[Arc<Ingress>], paths: &mut Pa
         hosts: hosts.into_iter().map(str::to_owned).collect(),
         routes,
         passthrough,
-        has_address_lists: ingresses.iter().any(|ingress| paths.judges_addresses(ingress)),
         notices: PendingNotices::default(),
         is_reusable: ingresses.iter().all(|ingress| paths.settings(ingress).server_snippet.is_none()),
     }

@@ -215,7 +215,9 @@ impl IngressRules {
             HttpsUse::Redirect => PlainHttp::Redirected,
             HttpsUse::RedirectIfListed if claim.has_tls() => PlainHttp::Redirected,
             HttpsUse::RedirectIfCertified if has_certificate => PlainHttp::Redirected,
-            _ => PlainHttp::Served,
+            _ if !settings.redirects_login => PlainHttp::Served,
+            _ if has_certificate || claim.wants_certificate() => PlainHttp::Redirected,
+            _ => PlainHttp::RedirectedIfCertified,
         };
         let external = self.auth_target.clone().zip(settings.external.clone());
         let external = external.map(|(auth_target, settings)| ExternalAuth { auth_target, settings });

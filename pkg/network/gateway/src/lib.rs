@@ -20,6 +20,7 @@ mod certificate_wishes;
 mod challenge_answers;
 mod changes;
 mod class;
+mod closures;
 mod compile;
 mod compiled_namespaces;
 mod default_certificate;
@@ -37,6 +38,7 @@ mod isolation;
 mod on_agents;
 mod own_service;
 mod path_routes;
+mod relay;
 mod removed_controllers;
 pub mod review;
 mod served_certificates;
@@ -44,10 +46,12 @@ mod service_settings;
 mod service_state;
 mod sources;
 mod status;
+mod survey;
 mod sync;
 #[cfg(test)]
 mod tests;
 mod traefik_values;
+mod wildcard_owners;
 mod writes;
 
 use std::net::IpAddr;
@@ -58,7 +62,7 @@ use acme::CertificateRequests;
 use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
-use component_helpers::nodes::Node;
+use component_helpers::nodes::{CONTROL_PLANE, Node};
 use futures::future::BoxFuture;
 use gateway_proxy::from_agents::AgentGate;
 use gateway_proxy::ports::ListeningPorts;
@@ -68,13 +72,17 @@ use reachability::Peers;
 use tokio::sync::watch;
 
 pub use crate::annotations::{AnnotationProblem, check_annotations};
+pub use crate::closures::ClosedRoute;
+use crate::detour::Detour;
 pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
 pub use crate::on_agents::{AgentConfig, run_on_agent};
 use crate::own_service::ServiceReach;
 pub use crate::own_service::{ABSENCE_LABEL, gateway_nodes};
+pub use crate::relay::{NodeCertificateFiles, RelayError, is_relay, run_relay};
 pub use crate::served_certificates::CertificateFault;
 pub use crate::service_state::{PortState, explain_closed_port, unserved_ingresses};
+pub use crate::survey::{SurveyError, closed_routes};
 use crate::sync::{IngressPorts, RouteController};
 pub use gateway_proxy::ranges::parse_range;
 pub use gateway_proxy::trusted_proxies::TrustedProxies;
@@ -98,16 +106,18 @@ pub struct Config {
     /// The address of all servers together.
     pub virtual_address: Option<IpAddr>,
     pub trusted_proxies: TrustedProxies,
-    /// If agents forward their ports here, this verifies their certificates.
-    pub agents: Option<pki::ClientVerifier>,
+    /// Verifies the certificates of the nodes that forward connections here.
+    pub nodes: Option<pki::ClientVerifier>,
+    /// Whether agents forward their ports here. Servers do while they restart.
+    pub is_on_agents: bool,
     /// Whether the port for HTTP sends all clients to HTTPS.
     pub redirects_to_https: bool,
     /// The file that keeps the certificate for hosts without one across restarts.
     pub default_certificate: Option<PathBuf>,
     /// Tells which nodes cannot be reached.
     pub peers: Peers,
-    /// Whether rules of the kernel take care of new connections between a shutdown and the next start.
-    pub has_detour: bool,
+    /// With these, new connections go to another server between a shutdown and the next start.
+    pub detour: Option<NodeCertificateFiles>,
     /// Is told whether the gateway has its routes.
     pub has_routes: watch::Sender<bool>,
     /// Is told the ports that the routes need.
@@ -118,6 +128,8 @@ pub struct Config {
     pub is_rehearsal: bool,
     /// Is told what is wrong with the certificates that clients get.
     pub certificate_faults: watch::Sender<Vec<CertificateFault>>,
+    /// Is told the routes that are closed so that a protection holds.
+    pub closed_routes: watch::Sender<Vec<ClosedRoute>>,
 }
 
 /// The gateway's side of fetching certificates.
@@ -159,7 +171,7 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     let mut sync = RouteController::new(config.clone(), ingress_ports, proxy.clone(), ports, patches, recorder)?;
     let informers = config.informers.clone();
     let shared_ports = sync.shared_ports.subscribe();
-    let reach = ServiceReach { is_balanced: config.wants_load_balancer, is_on_agents: config.agents.is_some() };
+    let reach = ServiceReach { is_balanced: config.wants_load_balancer, is_on_agents: config.is_on_agents };
     supervise("gateway Service", &tasks.own, move || own_service::run(informers.clone(), reach, shared_ports.clone()));
     if config.acme.is_some() {
         // A saved copy would only have old answers.
@@ -174,7 +186,7 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
             built_in_pods::first_lookup(pod).await;
         }
         sync.load().await?;
-        if config.has_detour {
+        if config.detour.is_some() {
             detour::end().await;
         }
         config.has_routes.send_replace(true);
@@ -183,11 +195,12 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     let outcome = shutdown.race(serving).await;
     config.has_routes.send_replace(false);
     config.ports.send_replace(Vec::new());
+    config.closed_routes.send_replace(Vec::new());
     sync.publish_certificates(CertificateRequests::default(), Vec::new());
     let sites = sync.open_sites();
-    if config.has_detour && !sites.is_empty() {
-        let others = if sync.needs_addresses() { Vec::new() } else { detour::other_servers(&config) };
-        detour::begin(config.address, &sites, &others).await;
+    if let Some(files) = config.detour.as_ref().filter(|_| !sites.is_empty()) {
+        let detour = Detour { bound: config.address, sites: &sites, chosen: &sync.chosen_addresses };
+        detour.begin(Some(files), detour::other_servers(&config)).await;
         proxy.send_clients_away();
         tokio::time::sleep(listener::LAST_REQUESTS).await;
     }
@@ -200,8 +213,9 @@ fn new_proxy(config: &Config, shutdown: &Shutdown) -> Proxy {
     let identity = dialer::SourceIdentity { node, pod_ranges, pod: config.pod.clone(), ..Default::default() };
     let mut proxy =
         Proxy::new(config.peers.clone(), Arc::new(identity), config.trusted_proxies.clone(), shutdown.clone());
-    if let Some(verifier) = config.agents.clone() {
-        let nodes = config.informers.get::<Node>(WatchScope::all()).store();
+    if let Some(verifier) = config.nodes.clone() {
+        let scope = if config.is_on_agents { WatchScope::all() } else { WatchScope::all().labels(CONTROL_PLANE) };
+        let nodes = config.informers.get::<Node>(scope).store();
         proxy.agents = Some(AgentGate::new(verifier, move |name| nodes.get("", name).is_some()));
     }
     proxy

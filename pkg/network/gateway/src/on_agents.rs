@@ -22,7 +22,8 @@ use gateway_proxy::{HTTP_PORT, HTTPS_PORT};
 use reachability::Peers;
 use tokio::sync::watch;
 
-use crate::{detour, own_service};
+use crate::detour::{self, Detour};
+use crate::own_service;
 
 #[derive(Clone)]
 pub struct AgentConfig {
@@ -126,7 +127,7 @@ impl AgentPorts {
             match Listener::bind_all(SocketAddr::new(self.config.address, port)) {
                 Ok(listener) => {
                     let stop = Shutdown::new();
-                    stop.spawn(self.forwarder.clone().serve(listener, stop.clone()));
+                    stop.spawn(self.forwarder.clone().serve(listener, vec![port], stop.clone()));
                     self.open.insert(port, stop);
                     tracing::info!(port, "this node forwards a port to the Ingress controller");
                 }
@@ -145,14 +146,13 @@ impl AgentPorts {
         None
     }
 
-    /// Hands new connections to the kernel, as a server does, and lets the servers end the open ones between two requests.
+    /// Hands new connections over, as a server does, and lets the servers end the open ones between two requests.
     async fn leave(&self) {
         let Some(port) = self.open.keys().next() else { return };
         let sites: Vec<_> = self.open.keys().copied().map(ListenerAddress::shared).collect();
-        let may_lose_addresses = self.forwarder.say_farewell(*port).await;
-        let servers = self.forwarder.servers.load_full();
-        let others: Vec<_> = servers.iter().filter(|_| may_lose_addresses).map(|server| server.address).collect();
-        detour::begin(self.config.address, &sites, &others).await;
+        let detour = Detour { bound: self.config.address, sites: &sites, chosen: &[] };
+        detour.begin(None, self.forwarder.servers.load().to_vec()).await;
+        self.forwarder.say_farewell(*port).await;
         // Clients have connected again in the meantime.
         tokio::time::sleep(LAST_REQUESTS).await;
         self.forwarder.say_farewell(*port).await;

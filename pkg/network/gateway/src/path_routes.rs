@@ -12,7 +12,6 @@ use gateway_proxy::ingress_hosts::{IngressRoute, RouteSource};
 use gateway_proxy::locations::Location;
 use gateway_proxy::notices::{EventNotice, PendingNotices};
 use gateway_proxy::owner::RouteOwner;
-use gateway_proxy::snippets::Snippet;
 use gateway_proxy::types::Ingress;
 
 use crate::annotations::IngressSettings;
@@ -218,20 +217,13 @@ impl<'a> PathRoutes<'a> {
             .is_some_and(|service| ServiceSettings::read(&service).closure().is_some());
         let settings = self.settings(claim.ingress);
         let policy = settings.canary.clone()?;
-        if is_closed || (is_main_open && settings.protects() && settings.dialect == IngressDialect::Coracle) {
-            let why = "the canary gets no requests, because its main Ingress lacks its protection".to_owned();
-            self.report(claim.ingress, EventNotice::Ignored(why));
+        if is_closed || (is_main_open && settings.protects()) {
+            let cause = "the canary gets no requests, because its main Ingress lacks its protection".to_owned();
+            let remedy = "Put the protection on the main Ingress, or take it off the canary.".to_owned();
+            self.report(claim.ingress, EventNotice::Withheld { cause, remedy });
             return None;
         }
         Some(Canary::new(self.backend(&claim, &BackendPort { port: claim.service.port.clone(), ..*port }), policy))
-    }
-
-    /// Whether the Ingress admits or limits clients by their addresses.
-    pub fn judges_addresses(&mut self, ingress: &Ingress) -> bool {
-        let settings = self.settings(ingress);
-        !settings.ranges.is_empty()
-            || settings.client_limits.is_some()
-            || settings.snippets().any(Snippet::judges_addresses)
     }
 
     /// Returns the notices of all Ingresses, and the namespaces that depend on the objects of others.

@@ -1,6 +1,6 @@
 //! Judges an Ingress while it is written, so that its writer need not look for Events.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 pub use component_helpers::ingress_classes::IngressClass;
@@ -15,6 +15,7 @@ use crate::budget::{RouteBudget, ingress_size, rules_size};
 use crate::class::OwnClasses;
 use crate::compile::PathClaim;
 use crate::host_aliases::other_www_name;
+use crate::host_owners::wildcard_of;
 
 pub struct IngressReview(OwnClasses);
 
@@ -24,7 +25,7 @@ impl IngressReview {
     }
 
     /// The reasons why routes will be closed or left out, as far as the Ingress alone shows them. A name of ingress-nginx
-    /// without an effect counts too, because it may be a misspelt protection.
+    /// without an effect counts too, because it may be misspelt.
     pub fn warnings(&self, ingress: &Ingress) -> Vec<String> {
         let Some(dialect) = self.0.dialect(ingress) else { return Vec::new() };
         let too_large = |part: &str, size| {
@@ -62,8 +63,18 @@ impl IngressReview {
         let namespace = &new.metadata.namespace;
         let mut held = Vec::new();
         let mut taken = Vec::new();
+        let mut below = HashMap::<_, Vec<_>>::new();
+        for host in added.iter().filter(|claim| !claim.contains('/')) {
+            below.entry(wildcard_of(host)).or_default().push(host.clone());
+        }
         for other in list_all() {
-            let common = self.claims(&other).into_iter().filter(|claim| added.contains(claim));
+            // A wildcard and the names below it take each other away.
+            let is_excluded = is_shared_with(&new.metadata.annotations, &other.metadata.namespace) != Some(true);
+            let is_covered =
+                |claim: &String| is_excluded && !claim.contains('/') && added.contains(&wildcard_of(claim));
+            let claims = self.claims(&other);
+            let common = claims.iter().filter(|claim| added.contains(*claim) || is_covered(claim));
+            let common = common.chain(claims.iter().filter_map(|claim| below.get(claim)).flatten()).cloned();
             let created = other.metadata.creation_timestamp.clone();
             if other.metadata.namespace == *namespace {
                 held.extend(common.map(|claim| (claim, created.clone())));
@@ -127,24 +138,29 @@ mod tests {
         let warnings = |line| review().warnings(&ingress(line)).concat();
         let closed = warnings("a nginx Prefix:a/ one | server-snippet gzip on;");
         assert!(closed.contains("503") && closed.contains("gzip"), "{closed}");
-        assert!(warnings("a nginx Prefix:a/ one n/whitelist-source-ranges=192.0.2.1").contains("no effect"));
+        assert!(warnings("a nginx Prefix:a/ one n/whitelist-source-ranges=192.0.2.1").contains("503"));
+        assert!(warnings("a nginx Prefix:a/ one n/proxy-body-sise=1m").contains("no effect"));
         assert_eq!(warnings("a nginx Prefix:a/ one | server-snippet deny all;"), "");
         assert_eq!(warnings("a other Prefix:a/ one | server-snippet gzip on;"), "");
     }
 
     #[test]
     fn an_update_does_not_lend_its_age_to_a_new_claim() {
-        let other = ingress("b/newer nginx Prefix:b/api one");
+        let others = ["Prefix:b/api", "Prefix:*.wild/", "Prefix:a.zone/"]
+            .map(|path| ingress(&format!("b/newer nginx {path} one")));
         for (old, new, is_refused) in [
             ("a/x nginx Prefix:a/ one", "a/x nginx Prefix:b/ one", true),
             ("a/x nginx Prefix:a/ one", "a/x nginx Prefix:a/ one n/server-alias=b", true),
             ("a/x other Prefix:b/ one", "a/x nginx Prefix:b/ one", true),
             ("a/x nginx Prefix:b/ one", "a/x nginx Prefix:b/api/ one", true),
             ("a/x nginx Prefix:b/ one", "a/x nginx Prefix:b/docs one", false),
+            ("a/x nginx Prefix:a/ one", "a/x nginx Prefix:a.wild/ one", true),
+            ("a/x nginx Prefix:a/ one", "a/x nginx Prefix:*.zone/ one", true),
+            ("a/x nginx Prefix:a/ one", "a/x nginx Prefix:*.zone/ one c/shared-with=*", false),
             ("b/a nginx Prefix:a/ one", "b/a nginx Prefix:b/ one", false),
             ("c/x nginx Prefix:a/ one", "c/x nginx Prefix:b/ one", false),
         ] {
-            let refusal = review().find_takeover(&ingress(old), &ingress(new), || [other.clone()].into_iter());
+            let refusal = review().find_takeover(&ingress(old), &ingress(new), || others.clone().into_iter());
             assert_eq!(refusal.is_some(), is_refused, "{old} to {new}");
         }
     }

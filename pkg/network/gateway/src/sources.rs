@@ -80,7 +80,7 @@ impl IngressSources {
             servers: servers.store(),
             pod_ranges: config.pod_ranges.clone(),
             virtual_address: config.virtual_address,
-            is_on_agents: config.agents.is_some(),
+            is_on_agents: config.is_on_agents,
             indices: std::sync::OnceLock::new(),
         });
         let domain = cluster_domain.to_owned();
@@ -126,6 +126,10 @@ impl IngressSources {
             destinations,
             _handlers: handlers,
         }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.traefik_config.is_known() && self.certificates.is_known()
     }
 
     /// Waits for objects that were not known at the start.

@@ -4,15 +4,15 @@ mod certificates;
 mod gateways;
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::{Handler, Informer, ObjectChange, ObjectKey, WatchScope};
 use component_helpers::ingress_classes::{AbsentController, IngressClass};
-use gateway_proxy::certificates::SecretCache;
+use gateway_proxy::certificates::{SecretCache, ServerNames};
 use gateway_proxy::guard::SourceRanges;
 use gateway_proxy::notices::{EventNotice, NoticeRecorder, PendingNotices};
-use gateway_proxy::owner::ChallengeRights;
 use gateway_proxy::ports::ListeningPorts;
 use gateway_proxy::proxy::Proxy;
 use gateway_proxy::routes::{PortRoutes, Routes};
@@ -21,17 +21,19 @@ use gateway_proxy::types::Ingress;
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
 
+use self::certificates::Sites;
 use crate::Config;
 use crate::backends::Backends;
 use crate::budget::{RouteBudget, ingress_size};
 use crate::certificate_review::ReviewedCertificates;
 use crate::changes::{ObjectChanges, PendingChanges, on_change};
 use crate::class::{OwnClasses, find_missing_class};
+use crate::closures::{self, ClosedRoute};
 use crate::compile::sort_by_age;
 use crate::compiled_namespaces::CompiledNamespaces;
 use crate::default_certificate;
 use crate::destinations::ReferenceUse;
-use crate::gateway_api::{GatewayApi, GatewayApiSnapshot, Patches};
+use crate::gateway_api::{GatewayApi, GatewayApiSnapshot, GatewayPlan, Patches};
 use crate::host_aliases;
 use crate::ingress_routes::IngressRoutes;
 use crate::ingress_rules::CompiledAnnotationCache;
@@ -53,6 +55,18 @@ pub struct IngressPorts {
     pub https: u16,
 }
 
+/// The ports of the gateway, as all objects together want them.
+struct Translation<'a> {
+    /// The served Ingresses, with their aliases as rules.
+    ingresses: Vec<Arc<Ingress>>,
+    plan: Option<GatewayPlan<'a>>,
+    routes: HashMap<ListenerAddress, PortRoutes>,
+    sites: Sites,
+    values: TraefikValues,
+    reviewed: ReviewedCertificates,
+    findings: PendingNotices,
+}
+
 pub struct RouteController {
     config: Config,
     ingress_ports: IngressPorts,
@@ -71,8 +85,8 @@ pub struct RouteController {
     has_gateways: bool,
     /// Whether the start has stopped waiting for the objects of the Gateway API, and they are still unknown.
     is_partial: bool,
-    /// Whether an Ingress or a value for Traefik depends on the addresses of clients.
-    has_address_lists: bool,
+    /// The addresses of the nodes that Gateways have chosen.
+    pub chosen_addresses: Vec<IpAddr>,
     /// The ports on the nodes' addresses, for the gateway's Service. `None` until the routes are known.
     pub shared_ports: watch::Sender<Option<Vec<u16>>>,
     proxy: Arc<Proxy>,
@@ -103,7 +117,7 @@ impl RouteController {
         Ok(Self {
             gateway_api: GatewayApi::new(config.clone(), &pending, patches),
             has_gateways: false,
-            has_address_lists: false,
+            chosen_addresses: Vec::new(),
             is_partial: false,
             self_signed: default_certificate::load_or_issue(config.default_certificate.as_deref())?,
             config,
@@ -134,9 +148,20 @@ impl RouteController {
         self.update().await
     }
 
-    /// Whether the addresses of clients decide whom the gateway admits or trusts.
-    pub fn needs_addresses(&self) -> bool {
-        self.has_address_lists || !self.config.trusted_proxies.is_empty()
+    /// Reads all objects once, and returns what it would close or redirect. It writes nothing and opens no port.
+    pub async fn survey(&mut self) -> Vec<ClosedRoute> {
+        tokio::join!(self.ingresses.synced(), self.classes.synced(), self.gateway_api.load());
+        let snapshot = self.gateway_api.refresh().await;
+        self.follow_sources(true).await;
+        while let Some(sources) = self.sources.as_mut().filter(|sources| !sources.is_complete()) {
+            sources.late_arrival().await;
+        }
+
+        let Translation { ingresses, sites, findings, .. } = self.translate(snapshot.as_ref()).await;
+        let classes = OwnClasses::find(&self.classes.store().list());
+        let mut found = closures::closed_among(&findings);
+        found.extend(closures::redirected_among(&ingresses, &classes, &self.ingress_certificates(&sites)));
+        found
     }
 
     pub fn open_sites(&self) -> Vec<ListenerAddress> {
@@ -205,15 +230,14 @@ impl RouteController {
             || (changes.service_ports && self.has_gateways)
     }
 
-    async fn replace_routes(&mut self) -> Result<(), pki::Error> {
+    async fn translate<'a>(&mut self, snapshot: Option<&'a GatewayApiSnapshot>) -> Translation<'a> {
         let classes = self.classes.store().list();
         let own = OwnClasses::find(&classes);
         let (mut ingresses, others): (Vec<_>, Vec<_>) =
             self.ingresses.store().list().into_iter().partition(|ingress| own.include(ingress));
         sort_by_age(&mut ingresses);
-        let snapshot = self.gateway_api.refresh().await;
         self.is_partial &= !self.gateway_api.is_loaded();
-        self.has_gateways = snapshot.as_ref().is_some_and(GatewayApiSnapshot::has_own_gateways);
+        self.has_gateways = snapshot.is_some_and(GatewayApiSnapshot::has_own_gateways);
         self.follow_sources(!ingresses.is_empty() || self.has_gateways).await;
         let mut routes = HashMap::new();
         let mut sites = BTreeMap::new();
@@ -222,7 +246,7 @@ impl RouteController {
         let values = self.traefik_values(&own, &mut findings);
         let mut budget = RouteBudget::default();
         let left_out = take_too_large(&mut ingresses, &mut budget, &mut findings);
-        let mut owners = self.find_owners(&ingresses, snapshot.as_ref());
+        let mut owners = self.find_owners(&ingresses, snapshot, &mut findings);
         let redirects = host_aliases::expand(&mut ingresses, &own, &mut owners, &mut budget, &mut findings);
         let ranges = SourceRanges { allowed: Some(values.source_ranges.clone()), denied: Vec::new() };
         let served = ServedIngresses {
@@ -234,21 +258,23 @@ impl RouteController {
             traefik_closure: values.closure.as_deref(),
             traefik_ranges: (!values.source_ranges.is_empty()).then(|| Arc::new(ranges)),
         };
-        let gateways = snapshot.as_ref().map(GatewayApiSnapshot::https_listeners).unwrap_or_default();
+        let gateways = snapshot.map(GatewayApiSnapshot::https_listeners).unwrap_or_default();
         let wishes = self.find_wishes(&served, &gateways);
         self.add_ingress_routes(&served, &mut routes, &mut findings);
         self.add_ingress_sites(&served, &wishes, &mut sites);
         for ingress in &others {
             findings.add(ingress, find_missing_class(ingress, &classes).map(EventNotice::NotServed));
         }
-        if let Some(snapshot) = &snapshot {
+        if let Some(snapshot) = snapshot {
             snapshot.report_missing_classes(&mut findings);
         }
-        let plan = snapshot.as_ref().map(|snapshot| self.plan(snapshot, &sites, &mut budget));
+        let plan = snapshot.map(|snapshot| self.plan(snapshot, &sites, &mut budget));
         if let Some(plan) = &plan {
             plan.add_routes(&mut routes, &mut findings);
             plan.add_sites(&mut sites, &owners);
+            plan.report_closures(&mut findings);
         }
+        self.withhold_certificates(&served, plan.as_ref(), &mut sites, &mut findings);
         let tls_hosts = self.find_tls_hosts(&served, plan.as_ref(), &routes);
         let reviewed = self.review_certificates(&served, &gateways, &wishes, &tls_hosts, &sites, &mut findings);
         if let Some(plan) = &plan {
@@ -256,15 +282,30 @@ impl RouteController {
             plan.report_asking_routes(&mut findings);
             self.add_challenge_sites(plan, &reviewed, &mut sites);
         }
+
+        let wildcards = Arc::new(owners.wildcards.clone());
+        let shared = routes.iter_mut().filter(|(site, _)| site.own.is_none());
+        shared.for_each(|(_, port)| port.wildcards = wildcards.clone());
+        Translation { ingresses, plan, routes, sites, values, reviewed, findings }
+    }
+
+    async fn replace_routes(&mut self) -> Result<(), pki::Error> {
+        let snapshot = self.gateway_api.refresh().await;
+        self.gateway_api.create_class();
+        let Translation { ingresses, plan, routes, sites, values, reviewed, mut findings } =
+            self.translate(snapshot.as_ref()).await;
         let ReviewedCertificates { requests, faults, challenge_rights } = reviewed;
         self.backends.end();
         self.follow_host_ports(&ingresses).await;
         if let Some(sources) = &self.sources {
             sources.report_annotations(|service| self.backends.has_service(service), &mut findings);
         }
+        self.config.closed_routes.send_replace(closures::closed_among(&findings));
         self.notices.set(findings);
+        self.chosen_addresses = plan.iter().flat_map(GatewayPlan::chosen_addresses).collect();
         tracing::debug!(ingresses = ingresses.len(), services = self.backends.len(), "replaced the routes");
-        self.set_routes(routes, challenge_rights, values);
+        let certificates = self.ingress_certificates(&sites);
+        self.set_routes(Routes { sites: routes, challenge_rights, certificates, ..Routes::default() }, values);
         let shared: Vec<_> = sites.keys().filter(|site| site.own.is_none()).map(|site| site.port).collect();
         if self.shared_ports.borrow().as_ref() != Some(&shared) {
             self.shared_ports.send_replace(Some(shared));
@@ -327,28 +368,19 @@ impl RouteController {
         values
     }
 
-    fn set_routes(
-        &mut self,
-        sites: HashMap<ListenerAddress, PortRoutes>,
-        challenge_rights: ChallengeRights,
-        values: TraefikValues,
-    ) {
+    fn ingress_certificates(&self, sites: &Sites) -> ServerNames {
+        sites.get(&ListenerAddress::shared(self.ingress_ports.https)).cloned().flatten().unwrap_or_default()
+    }
+
+    fn set_routes(&self, routes: Routes, values: TraefikValues) {
         let trusted_proxies = (!values.trusted_proxies.is_empty()).then(|| {
             let mut all = self.proxy.trusted_proxies.clone();
             all.by_headers.extend(values.trusted_proxies);
             all
         });
-        self.has_address_lists |= trusted_proxies.is_some();
-        self.proxy.agents.iter().for_each(|agents| agents.set_needs_addresses(self.needs_addresses()));
         let redirecting_port =
             (self.config.redirects_to_https || values.redirects_to_https).then_some(self.ingress_ports.http);
-        self.proxy.set_routes(Routes {
-            sites,
-            challenge_rights,
-            redirecting_port,
-            trusted_proxies,
-            is_partial: self.is_partial,
-        });
+        self.proxy.set_routes(Routes { redirecting_port, trusted_proxies, is_partial: self.is_partial, ..routes });
     }
 
     fn add_ingress_routes(
@@ -360,13 +392,11 @@ impl RouteController {
         self.compiled.forget_outdated(served);
         self.backends.begin(|namespace| self.compiled.contains(namespace));
         self.prepared.begin(|namespace| self.compiled.contains(namespace));
-        self.has_address_lists = false;
         let Some(sources) = self.sources.as_ref().filter(|_| !served.all.is_empty()) else { return };
         let IngressPorts { http, https } = self.ingress_ports;
         let [http, https] = [http, https].map(ListenerAddress::shared);
         let built =
             IngressRoutes::new(served, &mut self.compiled, sources, &mut self.backends, &mut self.prepared, findings);
-        self.has_address_lists = built.has_address_lists;
         routes.extend([(http, built.http), (https, built.https)]);
     }
 }

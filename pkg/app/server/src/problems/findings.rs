@@ -27,6 +27,7 @@ pub struct ServerFindings {
     pub has_virtual_ip: bool,
     pub certificate_requests: acme::CertificateRequests,
     pub certificate_faults: Vec<gateway::CertificateFault>,
+    pub closed_routes: Vec<gateway::ClosedRoute>,
     pub keys: ServerReport,
     pub problems: Vec<Problem>,
 }

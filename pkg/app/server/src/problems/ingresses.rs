@@ -19,12 +19,14 @@ use crate::elected_loops::is_disabled;
 /// Less than another server waits for the answer.
 const LIMIT: Duration = Duration::from_secs(4);
 const NAMED_MAX: usize = 5;
+const CLOSED_ROUTES_MAX: usize = 200;
 
 /// Adds what this server can see of its own gateway.
 pub async fn add_own(context: &ServerContext, is_alone: bool, findings: &mut ServerFindings) {
     let options = context.current_options();
     let name = &context.node_name;
     findings.lacks_gateway = options.disable_agent || is_disabled(&options, "ingress");
+    findings.closed_routes = context.closed_routes.borrow().iter().take(CLOSED_ROUTES_MAX).cloned().collect();
 
     let mut ports = Vec::new();
     let file = options.common.config.as_deref().unwrap_or(Path::new("/etc/coracle/config.yaml"));
@@ -110,6 +112,10 @@ pub async fn unserved(admin: &Client, has_gateway: bool) -> Vec<Problem> {
     let remedy = "If a command has disabled it, `coracle settings unset disable` takes that command back. \
         Otherwise take ingress out of disable in the file of a server that has a node, and restart it.";
     vec![Problem::new(area::NETWORK, "IngressNotServed", "", message, remedy)]
+}
+
+pub fn closed_route(route: &gateway::ClosedRoute) -> Problem {
+    Problem::new(area::NETWORK, "RouteClosed", &route.subject, route.to_string(), &route.remedy)
 }
 
 fn without_class(ingress: &ObjectKey) -> Problem {

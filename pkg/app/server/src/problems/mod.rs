@@ -205,6 +205,9 @@ impl ServerProblems {
             if let Some(own) = answers.clone().find(|own| !own.certificate_faults.is_empty()) {
                 problems.extend(ingress_certificates::of_served(admin, &own.certificate_faults).await);
             }
+            if let Some(own) = answers.clone().find(|own| !own.closed_routes.is_empty()) {
+                problems.extend(own.closed_routes.iter().map(ingresses::closed_route));
+            }
             let requests = answers.map(|own| &own.certificate_requests).find(|requests| !requests.is_empty());
             if let Some(requests) = requests {
                 let options = self.context.current_options();

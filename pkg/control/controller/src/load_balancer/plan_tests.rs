@@ -337,6 +337,8 @@ fn gateways_share_the_pool_with_services() {
     };
     let mut foreign = gateway("a", &[], &["192.0.2.8"]);
     foreign["spec"]["addresses"] = json!([{ "type": "Hostname", "value": "a.example" }]);
+    let mut annotated = gateway("a", &[], &["192.0.2.3"]);
+    annotated["spec"]["infrastructure"] = json!({ "annotations": { "metallb.io/loadBalancerIPs": "192.0.2.8" } });
     // The Service `s` has 192.0.2.5.
     for (gateways, expected) in [
         (vec![gateway("a", &[], &[]), gateway("b", &[], &[])], vec!["a 192.0.2.3", "b 192.0.2.4"]),
@@ -353,6 +355,7 @@ fn gateways_share_the_pool_with_services() {
             vec!["a  (the chosen address 192.0.2.10 is not in the pool of load balancer addresses)"],
         ),
         (vec![foreign], vec!["a "]),
+        (vec![annotated], vec!["a 192.0.2.8"]),
     ] {
         let shown = format!("{gateways:?}");
         let gateways = gateways.into_iter().map(|gateway| Arc::new(serde_json::from_value(gateway).unwrap())).collect();

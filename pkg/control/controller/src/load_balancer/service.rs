@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::ObjectKey;
+use component_helpers::gateways::ADDRESS_ANNOTATIONS;
 use component_helpers::meta::DetailedMeta;
 use component_helpers::services::{ANNOUNCED_LOCALLY, LoadBalancer};
 use families::Family;
@@ -51,10 +52,6 @@ pub struct ServiceStatus {
     #[serde(deserialize_with = "client::null_as_empty")]
     pub conditions: Vec<Value>,
 }
-
-/// The annotations by which MetalLB and kube-vip let users choose addresses, separated by commas.
-const CHOSEN: [&str; 3] =
-    ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs", "kube-vip.io/loadbalancerIPs"];
 
 /// MetalLB's annotations for the key of Services that share an address.
 const SHARING: [&str; 2] = ["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
@@ -152,7 +149,8 @@ impl Service {
 
     /// The settings that choose addresses, with their values. The first one counts.
     fn choices(&self) -> impl Iterator<Item = (&str, &str)> {
-        let annotated = CHOSEN.iter().filter_map(|name| Some((*name, self.metadata.annotations.get(*name)?.trim())));
+        let annotated =
+            ADDRESS_ANNOTATIONS.iter().filter_map(|name| Some((*name, self.metadata.annotations.get(*name)?.trim())));
         annotated
             .chain([("spec.loadBalancerIP", self.spec.load_balancer_ip.as_str())])
             .filter(|(_, text)| !text.is_empty())
@@ -162,7 +160,7 @@ impl Service {
     pub fn ignored_settings(&self) -> impl Iterator<Item = String> {
         let is_unknown = |key: &&String| {
             BALANCERS.iter().any(|start| key.starts_with(start))
-                && !CHOSEN.iter().chain(&SHARING).chain(&RECORDS).any(|known| key.ends_with(known))
+                && !ADDRESS_ANNOTATIONS.iter().chain(&SHARING).chain(&RECORDS).any(|known| key.ends_with(known))
         };
         let unknown = self.metadata.annotations.keys().filter(is_unknown);
         let (first, chosen) = self.choices().next().unwrap_or_default();

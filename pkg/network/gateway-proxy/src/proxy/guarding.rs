@@ -33,7 +33,11 @@ pub(super) fn screen(
 ) -> Result<Option<Response<ResponseBody>>, RequestRefusal> {
     let RequestInfo { name, origin, visitor, .. } = *asked;
     guard.check_client(visitor)?;
-    if !origin.is_tls && guard.plain_http == PlainHttp::Redirected {
+    let is_redirected = match guard.plain_http {
+        PlainHttp::RedirectedIfCertified => asked.could_use_tls,
+        other => !origin.is_tls && other == PlainHttp::Redirected,
+    };
+    if is_redirected {
         return redirected_to_https(StatusCode::PERMANENT_REDIRECT, name, OriginalTarget::of(request), origin)
             .map(Some);
     }

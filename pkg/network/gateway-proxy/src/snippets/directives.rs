@@ -26,10 +26,6 @@ impl Snippet {
         self.blocks().any(|block| block.access.iter().any(|rule| !rule.allows) || block.actions.iter().any(refuses))
     }
 
-    pub fn judges_addresses(&self) -> bool {
-        self.blocks().flat_map(|block| &block.access).any(|rule| rule.range.is_some())
-    }
-
     fn blocks(&self) -> impl Iterator<Item = &DirectiveBlock> {
         self.locations.iter().map(|(_, block)| block).chain([&self.top])
     }

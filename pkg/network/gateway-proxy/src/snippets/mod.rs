@@ -9,7 +9,7 @@ mod run;
 mod words;
 
 pub use self::directives::Snippet;
-pub use self::parse::{PATTERN_SIZE_MAX, SnippetPlace, only_adds_headers};
+pub use self::parse::{PATTERN_SIZE_MAX, SnippetPlace, keeps_nobody_out, only_adds_headers};
 pub use self::run::RouteSnippets;
 pub(crate) use self::run::{SnippetHeaders, SnippetRequest, SnippetStep};
 pub use self::words::SnippetError;

@@ -77,6 +77,32 @@ pub fn only_adds_headers(text: &str) -> bool {
     text.len() <= BYTES_MAX && statements(text).is_ok_and(|all| all.iter().all(is_harmless))
 }
 
+/// Whether no client gets further without this snippet than with it: it only sets headers, sizes, times and caches.
+pub fn keeps_nobody_out(text: &str) -> bool {
+    const HARMLESS_STARTS: [&str; 9] = [
+        "location",
+        "add_header",
+        "more_",
+        "proxy_hide_header",
+        "proxy_buffer",
+        "proxy_cache",
+        "client_",
+        "gzip",
+        "keepalive",
+    ];
+    let is_harmless = |statement: &Statement| match Vec::from_iter(statement.words.iter().map(String::as_str))[..] {
+        [] => true,
+        // An empty value removes a header that the backend may trust.
+        ["proxy_set_header", _, value] => !value.is_empty(),
+        [name, ref rest @ ..] => {
+            (HARMLESS_STARTS.iter().any(|start| name.starts_with(start)) && !name.contains("input"))
+                || name.ends_with("_timeout")
+                || is_true_already(name, rest)
+        }
+    };
+    text.len() <= BYTES_MAX && statements(text).is_ok_and(|all| all.iter().all(is_harmless))
+}
+
 fn unsupported(directive: &str) -> SnippetError {
     SnippetError::Unsupported(directive.to_owned())
 }

@@ -36,7 +36,7 @@ fn wishes<'a>(ingresses: &'a [Arc<Ingress>], owners: &'a HostOwners) -> Certific
 
 /// The wanted Secrets with their hosts, and the texts of the Events.
 fn judge(ingresses: &[Arc<Ingress>], mode: AcmeMode<'_>) -> (String, String) {
-    let owners = HostOwners::new(ingresses, CertificateHolders::new());
+    let owners = HostOwners::new(ingresses, CertificateHolders::new(), Default::default());
     let judged = wishes(ingresses, &owners).judge(mode, |_| false);
     (list_wanted(&judged.requests), judged.notices.iter().map(|(_, notice)| notice.describe().1).collect())
 }
@@ -105,7 +105,7 @@ fn without_the_setting_an_event_names_it_and_fetched_certificates_are_served() {
     let (wanted, events) = judge(&all, AcmeMode::Rehearsal);
     assert!(wanted.is_empty() && events.contains("A rehearsal orders no"), "{events}");
 
-    let owners = HostOwners::new(&all, CertificateHolders::new());
+    let owners = HostOwners::new(&all, CertificateHolders::new(), Default::default());
     let served = Vec::from_iter(wishes(&all, &owners).unnamed_secrets());
     assert_eq!(served, [("served".to_owned(), ObjectKey::new("n", "acme-served"))]);
 }

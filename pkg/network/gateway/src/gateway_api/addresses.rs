@@ -3,29 +3,39 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use component_helpers::gateways::GatewayAddress;
+use component_helpers::gateways::{GatewayAddress, chosen_addresses};
 
 use super::references::ConditionFault;
 use super::types::Gateway;
 
+pub const NOT_USABLE: &str = "AddressNotUsable";
+pub const NOT_ASSIGNED: &str = "AddressNotAssigned";
+
+#[derive(Default)]
 pub struct GatewayAddresses {
     /// Those of the servers' nodes, and their virtual address.
     pub nodes: BTreeSet<String>,
     /// Those of them that clients should use.
     pub live: BTreeSet<String>,
+    /// The addresses that the servers have themselves, and so can tell apart. A router may translate the others.
+    pub direct: BTreeSet<IpAddr>,
     pub has_pool: bool,
 }
 
 /// Whether a value names one of these addresses. IPv6 has several spellings.
-fn is_in<'a>(value: &str, addresses: impl IntoIterator<Item = &'a String>) -> bool {
+fn is_in(value: &str, addresses: impl IntoIterator<Item = impl AsRef<str>>) -> bool {
     let parse = |text: &str| text.parse::<IpAddr>().ok();
     let wanted = parse(value);
-    addresses.into_iter().any(|address| address == value || (wanted.is_some() && parse(address) == wanted))
+    addresses
+        .into_iter()
+        .any(|address| address.as_ref() == value || (wanted.is_some() && parse(address.as_ref()) == wanted))
 }
 
-fn wanted(gateway: &Gateway) -> impl Iterator<Item = &String> {
-    gateway.spec.addresses.iter().map(|address| &address.value).filter(|value| !value.is_empty())
+fn wanted(gateway: &Gateway) -> impl Iterator<Item = &str> {
+    let annotations = [&gateway.spec.infrastructure.annotations, &gateway.metadata.annotations];
+    chosen_addresses(&gateway.spec.addresses, annotations).into_iter()
 }
 
 impl GatewayAddresses {
@@ -43,18 +53,18 @@ impl GatewayAddresses {
         if !self.has_pool {
             let unusable = wanted(gateway).find(|value| !is_in(value, &self.nodes))?;
             return Some(ConditionFault::new(
-                "AddressNotUsable",
-                format!("{unusable} is not an address of a server's node"),
+                NOT_USABLE,
+                format!("{unusable} is not an address of a server's node, and load-balancer-addresses has no pool"),
             ));
         }
         let given = || gateway.status.addresses.iter().map(|address| &address.value);
         if let Some(unusable) = wanted(gateway).find(|value| !is_in(value, given())) {
             let message =
                 format!("{unusable} is neither a free load balancer address nor an address of a server's node");
-            return Some(ConditionFault::new("AddressNotUsable", message));
+            return Some(ConditionFault::new(NOT_USABLE, message));
         }
         let is_waiting = given().next().is_none();
-        is_waiting.then(|| ConditionFault::new("AddressNotAssigned", "the Gateway has no load balancer address yet"))
+        is_waiting.then(|| ConditionFault::new(NOT_ASSIGNED, "the Gateway has no load balancer address yet"))
     }
 
     /// Returns the own addresses of a Gateway, with `None` for those of the nodes.
@@ -65,6 +75,13 @@ impl GatewayAddresses {
         let given = gateway.status.addresses.iter().map(|address| &address.value);
         let place = |value: &String| if is_in(value, &self.nodes) { Some(None) } else { value.parse().ok().map(Some) };
         given.filter_map(place).collect()
+    }
+
+    /// The addresses of the nodes to which a Gateway keeps. `None` means all.
+    pub fn chosen_of_nodes(&self, gateway: &Gateway) -> Option<Arc<[IpAddr]>> {
+        let of_nodes = wanted(gateway).filter(|value| is_in(value, &self.nodes));
+        let chosen: Arc<[_]> = of_nodes.filter_map(|value| value.parse().ok()).collect();
+        (!chosen.is_empty() && chosen.iter().all(|address| self.direct.contains(address))).then_some(chosen)
     }
 
     /// The addresses in the status of a Gateway: those that it asks for, or else the live ones.
@@ -93,7 +110,7 @@ mod tests {
     #[test]
     fn a_pool_gives_gateways_addresses_of_their_own() {
         let nodes = ["192.0.2.1", "fd00::1"].map(str::to_owned).into();
-        let addresses = GatewayAddresses { nodes, live: BTreeSet::new(), has_pool: true };
+        let addresses = GatewayAddresses { nodes, has_pool: true, ..GatewayAddresses::default() };
         let list = |values: &[&str]| values.iter().map(|value| json!({ "value": value })).collect::<Vec<_>>();
         let own = |address: &str| Some(address.parse::<IpAddr>().unwrap());
         // The wanted addresses, those in the status, the reason of the fault, and the places.

@@ -22,6 +22,8 @@ pub struct OwnGateway<'a> {
     pub gateway: &'a Gateway,
     /// Its own addresses, with `None` for those of the nodes.
     pub places: BTreeSet<Option<IpAddr>>,
+    /// Those addresses of the nodes that it has chosen. `None` means all.
+    pub chosen: Option<Arc<[IpAddr]>>,
     /// Why it is not accepted as a whole.
     pub fault: Option<ConditionFault>,
     pub listeners: Vec<ListenerState<'a>>,

@@ -1,6 +1,6 @@
 //! The hosts of listeners and routes: their claims, and their use of certificates. No I/O.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use acme::AskerKind;
 use apimachinery::validation::is_dns1123_subdomain;
@@ -10,6 +10,7 @@ use gateway_proxy::notices::{EventNotice, PendingNotices};
 use gateway_proxy::owner::NamespaceList;
 use gateway_proxy::site::ListenerAddress;
 
+use super::addresses::GatewayAddresses;
 use super::attach::PARENTS_MAX;
 use super::class::CLASS;
 use super::kinds::GatewayApiSnapshot;
@@ -21,11 +22,54 @@ use crate::acme_annotations::{CertificateUser, TLS_ACME, has_tls_acme};
 use crate::certificate_wishes::{GatewayListeners, HttpsListener};
 use crate::host_owners::{HostClaim, HostOwners, shared_with};
 use crate::served_certificates::{TlsHost, UnusableSecret};
+use crate::wildcard_owners::HostUse;
 
 impl GatewayApiSnapshot {
+    /// The Gateways at the addresses of the nodes. Only they compete with other namespaces for the names below a wildcard.
+    fn shared_gateways(&self, addresses: &GatewayAddresses) -> Vec<&Gateway> {
+        own_gateways(self).into_iter().filter(|gateway| addresses.places(gateway).contains(&None)).collect()
+    }
+
+    pub fn shared_hosts(&self, addresses: &GatewayAddresses) -> Vec<HostUse<'_>> {
+        let gateways = self.shared_gateways(addresses);
+        let mut uses = Vec::new();
+        for gateway in &gateways {
+            uses.extend(listeners(gateway).filter(|one| matches!(one.protocol.as_str(), "HTTP" | "HTTPS")).map(
+                |one| HostUse {
+                    host: &one.hostname,
+                    kind: AskerKind::Gateway.name(),
+                    by: &gateway.metadata,
+                    gateways: Vec::new(),
+                    is_for_all: one.allowed_routes.namespaces.from == "All",
+                },
+            ));
+        }
+
+        let by_key: HashMap<_, _> = gateways.iter().map(|gateway| (gateway.metadata.key(), *gateway)).collect();
+        for (kind, route) in self.routes.iter().filter(|(_, route)| is_accepted(route)) {
+            let parents = accepting_gateways(route).filter_map(|key| by_key.get(&key));
+            let gateways = Vec::from_iter(parents.map(|gateway| gateway.metadata.namespace.as_str()));
+            let hosts = route.spec.hostnames.iter().filter(|_| !gateways.is_empty());
+            let by = &route.metadata;
+            uses.extend(hosts.map(|host| HostUse {
+                host,
+                kind: kind.name(),
+                by,
+                gateways: gateways.clone(),
+                is_for_all: false,
+            }));
+        }
+        uses
+    }
+
     /// A listener claims its host for the Gateway's namespace. A route claims its hosts for its own, except those that a
     /// listener of its Gateway names: there, it is that Gateway's guest.
-    pub fn claim_hosts(&self, owners: &mut HostOwners) {
+    pub fn claim_hosts(&self, owners: &mut HostOwners, addresses: &GatewayAddresses) {
+        let at_nodes: HashSet<_> =
+            self.shared_gateways(addresses).iter().map(|gateway| gateway.metadata.key()).collect();
+        let may_have = |owners: &HostOwners, gateway: &ObjectKey, host: &str| {
+            !at_nodes.contains(gateway) || owners.wildcards.admit(host, &gateway.namespace)
+        };
         let mut of_listeners = HashSet::new();
         for gateway in own_gateways(self) {
             let asks = CertificateUser::gateway(&gateway.metadata).asks();
@@ -34,7 +78,15 @@ impl GatewayApiSnapshot {
                 let host = listener.hostname.to_ascii_lowercase();
                 let mut trusted = shared.clone();
                 trusted.extend(first_secret(gateway, listener).map(|secret| secret.namespace.as_str().into()));
-                owners.claim(HostClaim { host: &host, by: &gateway.metadata, has_root: true, asks, trusted: &trusted });
+                if may_have(owners, &gateway.metadata.key(), &host) {
+                    owners.claim(HostClaim {
+                        host: &host,
+                        by: &gateway.metadata,
+                        has_root: true,
+                        asks,
+                        trusted: &trusted,
+                    });
+                }
                 of_listeners.insert((gateway.metadata.key(), host));
             }
         }
@@ -46,7 +98,11 @@ impl GatewayApiSnapshot {
             trusted.extend(of_parents.map(NamespaceList::from));
             let has_root = route.spec.rules.iter().any(has_root);
             for host in route.spec.hostnames.iter().map(|host| host.to_ascii_lowercase()) {
-                if !parents.iter().any(|parent| of_listeners.contains(&(parent.gateway(route), host.clone()))) {
+                let is_admitted = owners.wildcards.admit(&host, &route.metadata.namespace)
+                    || accepting_gateways(route).any(|gateway| may_have(owners, &gateway, &host));
+                if is_admitted
+                    && !parents.iter().any(|parent| of_listeners.contains(&(parent.gateway(route), host.clone())))
+                {
                     owners.claim(HostClaim {
                         host: &host,
                         by: &route.metadata,
@@ -104,9 +160,15 @@ fn first_secret(gateway: &Gateway, listener: &Listener) -> Option<ObjectKey> {
     (is_secret && is_valid).then(|| ObjectKey::new(namespace, &reference.name))
 }
 
-fn is_accepted(route: &Route) -> bool {
+fn accepting_gateways(route: &Route) -> impl Iterator<Item = ObjectKey> {
     let own = route.status.parents.iter().filter(|parent| parent.controller_name == CONTROLLER);
-    own.flat_map(|parent| &parent.conditions).any(|one| one.kind == "Accepted" && one.status == "True")
+    let accepting =
+        own.filter(|parent| parent.conditions.iter().any(|one| one.kind == "Accepted" && one.status == "True"));
+    accepting.map(|parent| parent.parent_ref.gateway(route))
+}
+
+fn is_accepted(route: &Route) -> bool {
+    accepting_gateways(route).next().is_some()
 }
 
 fn has_root(rule: &RouteRule) -> bool {

@@ -11,9 +11,11 @@ use rustls::sign::CertifiedKey;
 use super::references::{ConditionFault, ReferenceGrants};
 use super::route_types::RouteKind;
 use super::types::{Gateway, Listener};
+use super::unread;
 
 /// The API's own limit, in case that the definitions lack it.
 pub const LISTENERS_MAX: usize = 64;
+const UNSUPPORTED_VALUE: &str = "UnsupportedValue";
 
 /// Finds a Secret's certificate.
 pub type FindCertificate<'a> = dyn FnMut(&ObjectKey) -> Result<Arc<CertifiedKey>, UnusableCertificate> + 'a;
@@ -49,6 +51,11 @@ impl ListenerState<'_> {
         self.rejected.is_none()
     }
 
+    /// Why it serves nothing, if that is a setting that may be a protection.
+    pub fn closure(&self) -> Option<&ConditionFault> {
+        self.rejected.as_ref().filter(|fault| fault.reason == UNSUPPORTED_VALUE)
+    }
+
     /// Whether requests can be served.
     pub fn is_ready(&self) -> bool {
         self.is_valid() && (!self.is_tls || !self.certificates.is_empty())
@@ -68,7 +75,8 @@ pub fn examine<'a>(
     for index in 0..states.len() {
         let own = states[index].spec;
         let is_served = |state: &&ListenerState<'_>| {
-            state.spec.port == own.port && state.rejected.as_ref().is_none_or(|fault| fault.reason == "Invalid")
+            state.spec.port == own.port
+                && state.rejected.as_ref().is_none_or(|fault| fault.reason != "UnsupportedProtocol")
         };
         let rivals = || states.iter().filter(is_served).map(|state| state.spec).filter(|s| !std::ptr::eq(*s, own));
         let conflict = match rivals().find(|rival| rival.protocol != own.protocol) {
@@ -121,15 +129,16 @@ fn examine_one<'a>(
 }
 
 fn find_unsupported(gateway: &Gateway, spec: &Listener) -> Option<ConditionFault> {
-    let asks_clients = gateway.spec.tls.frontend.is_some() || spec.tls.frontend_validation.is_some();
+    let asks_clients = gateway.spec.tls.frontend.is_some();
+    let unread = || unread::of_listener(spec).map(|why| ConditionFault::new(UNSUPPORTED_VALUE, why));
     match (spec.protocol.as_str(), spec.tls.mode.as_str()) {
-        ("HTTP", _) => None,
+        ("HTTP", _) => unread(),
         ("HTTPS", _) if asks_clients => {
-            Some(ConditionFault::new("UnsupportedValue", "certificates of clients cannot be verified"))
+            Some(ConditionFault::new(UNSUPPORTED_VALUE, "certificates of clients cannot be verified"))
         }
-        ("HTTPS", "" | "Terminate") => None,
+        ("HTTPS", "" | "Terminate") => unread(),
         ("HTTPS", mode) => {
-            Some(ConditionFault::new("UnsupportedValue", format!("tls.mode {mode} is not supported; Terminate is")))
+            Some(ConditionFault::new(UNSUPPORTED_VALUE, format!("tls.mode {mode} is not supported; Terminate is")))
         }
         (protocol, _) => {
             Some(ConditionFault::new("UnsupportedProtocol", format!("{protocol} is not supported; HTTP and HTTPS are")))

@@ -88,7 +88,7 @@ fn path_of(spec: &RouteMatch) -> ValueMatch {
         "Exact" => ("Exact", format!("/{service}/{method}")),
         kind => (kind, element(service) + &element(method)),
     };
-    ValueMatch { kind: Some(kind.to_owned()), name: String::new(), value: Some(path) }
+    ValueMatch { kind: Some(kind.to_owned()), value: Some(path), ..ValueMatch::default() }
 }
 
 /// The whole elements with which all matches of a pattern begin.

@@ -4,8 +4,7 @@
 //! [`statuses`] (pure) into patches, which [`writer`] sends. Every change leads to a new plan; several at a time share
 //! one.
 //!
-//! On the nodes' addresses, the Gateways of a namespace share listeners with the same port and host: for the same match,
-//! the oldest route counts. With a pool of addresses, each Gateway has its own.
+//! Gateways with distinct listeners share the nodes' addresses: see [`rivals`]. With a pool, each has its own.
 
 mod addresses;
 mod attach;
@@ -17,10 +16,12 @@ mod listeners;
 mod matches;
 mod plan;
 mod references;
+mod rivals;
 mod route_types;
 mod rules;
 mod statuses;
 mod types;
+mod unread;
 pub mod writer;
 
 use std::collections::BTreeMap;
@@ -114,9 +115,8 @@ impl GatewayApi {
         }
     }
 
-    /// Returns the objects of the API, or `None` if it is not installed.
-    pub async fn refresh(&mut self) -> Option<GatewayApiSnapshot> {
-        let snapshot = self.kinds.refresh();
+    /// Creates the GatewayClass once after its kind is defined.
+    pub fn create_class(&mut self) {
         if !self.kinds.has_classes() {
             self.class_creation = JoinSet::new();
         } else if self.class_creation.is_empty() {
@@ -126,6 +126,11 @@ impl GatewayApi {
                 async move { insist("the GatewayClass", || class::create(&client)).await },
             );
         }
+    }
+
+    /// Returns the objects of the API, or `None` if it is not installed.
+    pub async fn refresh(&mut self) -> Option<GatewayApiSnapshot> {
+        let snapshot = self.kinds.refresh();
         if !snapshot.as_ref().is_some_and(GatewayApiSnapshot::has_own_gateways) {
             self.sources = None;
         } else if self.sources.is_none() {
@@ -164,7 +169,8 @@ impl GatewayApi {
         let live = live.unwrap_or_default();
         let mut all = &find_addresses(&nodes) | &live;
         all.extend(self.virtual_address.map(|address| address.to_string()));
-        GatewayAddresses { nodes: all, live, has_pool: self.has_pool }
+        let direct = nodes.iter().flat_map(|node| node.internal_addresses()).chain(self.virtual_address).collect();
+        GatewayAddresses { nodes: all, live, direct, has_pool: self.has_pool }
     }
 
     pub fn labels(&self, namespace: &str) -> BTreeMap<String, String> {

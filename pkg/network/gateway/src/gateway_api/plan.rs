@@ -1,6 +1,7 @@
 //! From all objects of the API to routes, certificates and what the statuses say. Pure: everything it needs is passed in.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::ObjectKey;
@@ -14,20 +15,27 @@ use gateway_proxy::rule::{self, Rule};
 use gateway_proxy::site::ListenerAddress;
 use gateway_proxy::table::PathMatch;
 
-use super::addresses::GatewayAddresses;
+use super::addresses::{GatewayAddresses, NOT_ASSIGNED, NOT_USABLE};
 use super::attach::{FindLabels, OwnGateway, OwnGateways, PARENTS_MAX, RouteAttachments, RouteParent};
 use super::kinds::GatewayApiSnapshot;
 use super::listeners::{FindCertificate, LISTENERS_MAX, ListenerState, UsedPorts, do_hosts_meet, examine};
 use super::matches::{CompiledMatch, route_size};
 use super::references::{ConditionFault, ReferenceGrants};
+use super::rivals::{TakenListeners, seniority};
 use super::route_types::{Route, RouteKind};
 use super::rules::{CompiledRoute, RouteBackends, RuleCompiler};
 use super::types::Gateway;
+use super::unread;
+use crate::acme_annotations::CertificateUser;
 use crate::budget::RouteBudget;
 use crate::compile::PROBES_MAX;
 use crate::host_owners::HostOwners;
+use crate::wildcard_owners::WildcardCertificate;
 
 const API_VERSION: &str = "gateway.networking.k8s.io/v1";
+const ADDRESS_REMEDY: &str = "Give it a free address of its own with `coracle settings set load-balancer-addresses=RANGE`. \
+                              Or let it choose no address, and give its listeners ports or hostnames of their own.";
+const UNSUPPORTED_REMEDY: &str = "Remove that setting if it protects nothing, or use a controller that applies it.";
 
 /// What the plan depends on besides the objects of the API.
 pub struct GatewayPlanInputs<'a> {
@@ -63,16 +71,19 @@ impl<'a> GatewayPlan<'a> {
         let grants = ReferenceGrants(&snapshot.grants);
         let mut used = around.used_ports;
         let mut gateways = OwnGateways::new();
+        let mut taken = TakenListeners::default();
         for gateway in own_gateways(snapshot) {
-            let fault = find_fault(gateway, around.addresses);
             let places = around.addresses.places(gateway);
+            let of_address = around.addresses.find_fault(gateway).or_else(|| taken.take(gateway, &places).err());
+            let fault = find_fault(gateway).or(of_address);
             // One that is not accepted takes no ports.
             let is_shared = fault.is_none() && places.contains(&None);
             let mut alone = if fault.is_none() { around.node_ports.clone() } else { UsedPorts::new() };
             let used = if is_shared { &mut used } else { &mut alone };
             let listeners = examine(gateway, grants, used, around.find_certificate);
             let key = ObjectKey::new(&gateway.metadata.namespace, &gateway.metadata.name);
-            gateways.insert(key, OwnGateway { gateway, places, fault, listeners });
+            let chosen = around.addresses.chosen_of_nodes(gateway);
+            gateways.insert(key, OwnGateway { gateway, places, chosen, fault, listeners });
         }
         let mut sorted: Vec<_> = snapshot.routes.iter().collect();
         sorted.sort_by_key(|(kind, route)| (route.metadata.creation_order(), *kind));
@@ -115,14 +126,23 @@ impl<'a> GatewayPlan<'a> {
 
     /// Adds the routes of all sites that are needed.
     pub fn add_routes(&self, sites: &mut HashMap<ListenerAddress, PortRoutes>, findings: &mut PendingNotices) {
-        for (site, gateway, listener) in self.served_listeners() {
-            // Without routes, too: its requests do not belong to less precise listeners.
-            table_of(sites.entry(site).or_default(), &gateway.metadata.namespace, &listener.spec.hostname);
+        let mut chosen = HashMap::new();
+        for own in self.gateways.values().filter(|own| own.fault.is_none()) {
+            let namespace = own.gateway.metadata.namespace.as_str();
+            // The requests of a listener that is closed or has no routes do not belong to less precise listeners.
+            for listener in own.listeners.iter().filter(|one| one.is_ready() || one.closure().is_some()) {
+                for site in own.sites(listener) {
+                    table_of(sites.entry(site).or_default(), namespace, &listener.spec.hostname);
+                    let place = (site, listener.spec.hostname.to_ascii_lowercase());
+                    chosen
+                        .extend(own.chosen.as_ref().filter(|_| site.own.is_none()).map(|addresses| (place, addresses)));
+                }
+            }
         }
         for ((site, namespace, host), indices) in &self.attachments.routes {
             let table = table_of(sites.entry(*site).or_default(), namespace, host);
             for index in indices {
-                self.routes[*index].add_to(table, host);
+                self.routes[*index].add_to(table, host, chosen.get(&(*site, host.clone())).copied());
             }
         }
 
@@ -131,6 +151,42 @@ impl<'a> GatewayPlan<'a> {
                 self.routes[*index].report_if_hidden(&sites[site], host, findings);
             }
         }
+    }
+
+    /// The addresses of the nodes that some Gateway has chosen.
+    pub fn chosen_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.gateways.values().filter_map(|own| own.chosen.as_deref()).flatten().copied()
+    }
+
+    /// Tells the Gateways and routes that are closed, or have a part that is.
+    pub fn report_closures(&self, findings: &mut PendingNotices) {
+        for own in self.gateways.values() {
+            let fault = own.fault.as_ref().filter(|fault| fault.reason != NOT_ASSIGNED);
+            let of_gateway = fault.map(|fault| describe_closure("it", fault));
+            let of_listeners = own.listeners.iter().filter_map(|listener| {
+                Some(describe_closure(&format!("its listener {}", listener.spec.name), listener.closure()?))
+            });
+            findings.add_for(API_VERSION, "Gateway", &own.gateway.metadata, of_gateway.into_iter().chain(of_listeners));
+        }
+        for planned in self.routes.iter().filter(|planned| !planned.parents.is_empty()) {
+            let notices = planned.compiled.invalid.iter().map(|why| EventNotice::Withheld {
+                cause: format!("it answers 500 for {why}"),
+                remedy: UNSUPPORTED_REMEDY.to_owned(),
+            });
+            findings.add_for(API_VERSION, planned.kind.name(), &planned.route.metadata, notices);
+        }
+    }
+
+    pub fn wildcard_certificates(&self, at: ListenerAddress) -> impl Iterator<Item = WildcardCertificate<'_>> {
+        let listeners =
+            self.served_listeners().filter(move |(site, _, one)| *site == at && one.spec.hostname.starts_with("*."));
+        listeners.filter_map(|(_, gateway, listener)| {
+            Some(WildcardCertificate {
+                host: listener.spec.hostname.clone(),
+                user: CertificateUser::gateway(&gateway.metadata),
+                key: listener.certificates.first()?.clone(),
+            })
+        })
     }
 
     /// Tells the routes that have the path of a host's challenges, but may not answer them.
@@ -155,12 +211,21 @@ impl<'a> GatewayPlan<'a> {
             let host = &listener.spec.hostname;
             let names = sites.entry(site).or_insert_with(|| listener.is_tls.then(ServerNames::default));
             if let (Some(names), Some(certificate)) = (names, listener.certificates.first())
+                && (site.own.is_some() || owners.wildcards.admit(host, &gateway.metadata.namespace))
                 && !(owners.is_guest(host, &gateway.metadata.namespace)
                     && names.ingresses.find(host).any(|(rank, _)| rank > 0))
             {
                 names.listeners.entry(host, || certificate.clone());
             }
         }
+    }
+}
+
+fn describe_closure(part: &str, fault: &ConditionFault) -> EventNotice {
+    let remedy = if fault.reason == NOT_USABLE { ADDRESS_REMEDY } else { UNSUPPORTED_REMEDY };
+    EventNotice::Withheld {
+        cause: format!("{part} serves nothing, because {}", fault.message),
+        remedy: remedy.to_owned(),
     }
 }
 
@@ -185,7 +250,7 @@ impl PlannedRoute<'_> {
         })
     }
 
-    fn add_to(&self, table: &mut ListenerTable, listener_host: &str) {
+    fn add_to(&self, table: &mut ListenerTable, listener_host: &str, addresses: Option<&Arc<[IpAddr]>>) {
         let Some(owner) = &self.compiled.owner else { return };
         for (host, rule, wanted) in self.entries(listener_host) {
             let path = if wanted.is_exact { PathMatch::Exact } else { PathMatch::Prefix };
@@ -194,7 +259,9 @@ impl PlannedRoute<'_> {
             let place = routes.partition_point(|other| other.conditions.precedence() >= precedence);
             let prefix = wanted.path.trim_end_matches('/').len();
             let conditions = wanted.conditions.clone();
-            routes.insert(place, rule::Route { conditions, prefix, rule: rule.clone(), owner: owner.clone() });
+            let addresses = addresses.cloned();
+            routes
+                .insert(place, rule::Route { conditions, prefix, rule: rule.clone(), owner: owner.clone(), addresses });
         }
     }
 
@@ -241,12 +308,12 @@ pub(super) fn own_gateways(snapshot: &GatewayApiSnapshot) -> Vec<&Gateway> {
     let gateways = snapshot.gateways.iter().map(|gateway| &**gateway);
     let mut own: Vec<_> =
         gateways.filter(|gateway| accepted.contains(gateway.spec.gateway_class_name.as_str())).collect();
-    own.sort_by_key(|gateway| gateway.metadata.creation_order());
+    own.sort_by_key(|gateway| seniority(gateway));
     own
 }
 
 /// Returns why a Gateway is not accepted as a whole.
-fn find_fault(gateway: &Gateway, addresses: &GatewayAddresses) -> Option<ConditionFault> {
+fn find_fault(gateway: &Gateway) -> Option<ConditionFault> {
     let spec = &gateway.spec;
     if let Some(error) = &spec.error {
         return Some(ConditionFault::new("Invalid", error));
@@ -257,5 +324,5 @@ fn find_fault(gateway: &Gateway, addresses: &GatewayAddresses) -> Option<Conditi
     if spec.infrastructure.parameters_ref.is_some() {
         return Some(ConditionFault::new("InvalidParameters", "infrastructure.parametersRef is not supported"));
     }
-    addresses.find_fault(gateway)
+    unread::of_gateway(gateway).map(|why| ConditionFault::new("Invalid", why))
 }

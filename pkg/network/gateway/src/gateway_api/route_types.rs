@@ -7,6 +7,7 @@ use gateway_proxy::filters::cors::CorsFilter;
 use serde::{Deserialize, Serialize};
 
 use super::types::Reference;
+use super::unread::UnreadFields;
 
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum RouteKind {
@@ -46,6 +47,8 @@ pub struct RouteSpec {
     pub parent_refs: Vec<ParentReference>,
     pub hostnames: Vec<String>,
     pub rules: Vec<RouteRule>,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -79,6 +82,8 @@ pub struct RouteRule {
     #[serde(deserialize_with = "client::null_as_empty")]
     pub backend_refs: Vec<BackendReference>,
     pub timeouts: RouteTimeouts,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -88,6 +93,8 @@ pub struct RouteMatch {
     pub method: Option<MethodMatch>,
     pub headers: Vec<ValueMatch>,
     pub query_params: Vec<ValueMatch>,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 /// Compares a path, header or parameter. Paths have no name.
@@ -98,6 +105,8 @@ pub struct ValueMatch {
     pub kind: Option<String>,
     pub name: String,
     pub value: Option<String>,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -191,6 +200,8 @@ pub struct BackendReference {
     pub port: u16,
     pub weight: Option<u32>,
     pub filters: Vec<Filter>,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 /// Durations such as `1m30s`.

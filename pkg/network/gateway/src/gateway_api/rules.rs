@@ -21,6 +21,7 @@ use super::references::{ConditionFault, ReferenceGrants};
 use super::route_types::{
     BackendReference, Filter, HeaderModifier, PathModifier, RequestRedirect, Route, RouteKind, RouteMatch, RouteRule,
 };
+use super::unread;
 
 /// The API's own limit, which keeps the sum of all weights small.
 const WEIGHT_MAX: u32 = 1_000_000;
@@ -72,7 +73,8 @@ impl<'a> RuleCompiler<'a> {
             let matches = if spec.matches.is_empty() { &all[..] } else { &spec.matches };
             let mut matcher = MatchCompiler { pattern: &mut |text| compiler.backends.pattern(text), fault: None };
             let matches = matches.iter().map(|spec| matcher.compile(spec)).collect();
-            let rule = matcher.fault.map_or(Ok(()), Err).and(compiler.rule(spec)).unwrap_or_else(|error| {
+            let fault = matcher.fault.or_else(|| unread::of_rule(route, spec));
+            let rule = fault.map_or(Ok(()), Err).and(compiler.rule(spec)).unwrap_or_else(|error| {
                 compiled.invalid.push(format!("rule {index}: {error}"));
                 Rule::default()
             });

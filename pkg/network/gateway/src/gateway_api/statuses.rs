@@ -7,7 +7,7 @@ use component_helpers::gateways::{CONTROLLER, GROUP, GatewayClass};
 use component_helpers::meta::{Condition, DetailedMeta};
 use serde_json::{Value, json};
 
-use super::addresses::GatewayAddresses;
+use super::addresses::{GatewayAddresses, NOT_ASSIGNED, NOT_USABLE};
 use super::attach::OwnGateway;
 use super::conditions::{DesiredCondition, merge};
 use super::kinds::{GatewayApiSnapshot, VERSION};
@@ -192,9 +192,7 @@ fn gateway_status(own: &OwnGateway<'_>, place: &GatewayNodes<'_>, now: &str) -> 
         Some(fault) if lacks_address(fault) => Some(fault.clone()),
         Some(_) => Some(ConditionFault::new("Invalid", "the Gateway is not accepted")),
         None if programmed == 0 => Some(ConditionFault::new("Invalid", "no listener can be served")),
-        None if published.is_empty() => {
-            Some(ConditionFault::new("AddressNotAssigned", "no server's node has an address"))
-        }
+        None if published.is_empty() => Some(ConditionFault::new(NOT_ASSIGNED, "no server's node has an address")),
         None => None,
     };
     let wanted = [is_accepted, DesiredCondition::unless("Programmed", is_programmed.as_ref())];
@@ -202,7 +200,7 @@ fn gateway_status(own: &OwnGateway<'_>, place: &GatewayNodes<'_>, now: &str) -> 
 }
 
 fn lacks_address(fault: &ConditionFault) -> bool {
-    matches!(fault.reason, "AddressNotUsable" | "AddressNotAssigned")
+    matches!(fault.reason, NOT_USABLE | NOT_ASSIGNED)
 }
 
 fn listener_conditions(
@@ -271,7 +269,7 @@ mod tests {
     #[test]
     fn gateways_report_only_the_ports_of_their_own_node() {
         let nodes = ["a", "b"].map(str::to_owned).into();
-        let addresses = GatewayAddresses { live: BTreeSet::new(), nodes: BTreeSet::new(), has_pool: false };
+        let addresses = GatewayAddresses::default();
         let taken = BTreeMap::from([(80, "taken".to_owned())]);
         let fault = |node, failed_ports: &BTreeMap<u16, String>, reported: &str| {
             let place = GatewayNodes { addresses: &addresses, node, nodes: &nodes, failed_ports };

@@ -1,9 +1,11 @@
 //! The fields of Gateway API objects that the gateway reads. What users have not set is empty.
 
 use component_helpers::gateways::{GatewayAddress, Specification};
-use component_helpers::meta::{Condition, DetailedMeta};
+use component_helpers::meta::{Condition, DetailedMeta, StringMap};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use super::unread::UnreadFields;
 
 /// A second view of Gateways, with the listeners. One that cannot be read here still keeps its addresses.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -22,12 +24,17 @@ pub struct GatewaySpec {
     pub addresses: Vec<GatewayAddress>,
     pub infrastructure: Infrastructure,
     pub tls: GatewayTls,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Infrastructure {
     pub parameters_ref: Option<Value>,
+    pub annotations: StringMap,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -35,6 +42,8 @@ pub struct Infrastructure {
 pub struct GatewayTls {
     /// Demands certificates from clients.
     pub frontend: Option<Value>,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -46,6 +55,8 @@ pub struct Listener {
     pub protocol: String,
     pub tls: ListenerTls,
     pub allowed_routes: AllowedRoutes,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -53,8 +64,8 @@ pub struct Listener {
 pub struct ListenerTls {
     pub mode: String,
     pub certificate_refs: Vec<Reference>,
-    /// Demands certificates from clients.
-    pub frontend_validation: Option<Value>,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -62,6 +73,8 @@ pub struct ListenerTls {
 pub struct AllowedRoutes {
     pub namespaces: RouteNamespaces,
     pub kinds: Vec<GroupKind>,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -69,6 +82,8 @@ pub struct AllowedRoutes {
 pub struct RouteNamespaces {
     pub from: String,
     pub selector: Option<Value>,
+    #[serde(flatten)]
+    pub unread: UnreadFields,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]

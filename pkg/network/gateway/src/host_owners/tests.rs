@@ -28,7 +28,7 @@ fn a_fetched_certificate_counts_before_age() {
         (&[LOGIN, "new/x nginx Prefix:a/ one ACME"], held(Some("tls")), "new"),
         (&["new/x nginx Prefix:a/ one", "shop/x nginx Prefix:a/old one"], held(Some("tls")), "new"),
     ] {
-        let owners = HostOwners::new(&ingresses_by_age(&lines.join("; ")), holders);
+        let owners = HostOwners::new(&ingresses_by_age(&lines.join("; ")), holders, Default::default());
         assert_eq!(owners.namespace_of("a"), Some(expected), "{lines:?}");
         assert_eq!(owners.find_reservation("a").is_some(), lines == [LOGIN] && expected == "shop", "{lines:?}");
     }
@@ -45,7 +45,8 @@ fn only_the_owner_and_its_partners_answer_challenges() {
         // A reinstall of an application with cert-manager.
         (&[LOGIN, SHOP], false, &["shop", "login"]),
     ] {
-        let owners = HostOwners::new(&ingresses_by_age(&lines.join("; ")), CertificateHolders::new());
+        let owners =
+            HostOwners::new(&ingresses_by_age(&lines.join("; ")), CertificateHolders::new(), Default::default());
         let rights = owners.challenge_rights(&is_fetched.then_some("a").into_iter().collect());
         let path = format!("{ACME_CHALLENGE}token");
         let admitted = ["shop", "login", "other"].into_iter().filter(|namespace| rights.admit("a", &path, namespace));
@@ -55,7 +56,11 @@ fn only_the_owner_and_its_partners_answer_challenges() {
 
 #[test]
 fn a_guest_replaces_no_certificate() {
-    let owners = HostOwners::new(&ingresses_by_age("owner/x nginx Prefix:a.example/ one"), CertificateHolders::new());
+    let owners = HostOwners::new(
+        &ingresses_by_age("owner/x nginx Prefix:a.example/ one"),
+        CertificateHolders::new(),
+        Default::default(),
+    );
     for (given, expected) in [
         (&[("a.example", "guest")][..], &["guest"][..]),
         (&[("a.example", "guest"), ("a.example", "owner")], &["owner"]),

@@ -16,11 +16,11 @@ use crate::certificate_review::{CertificateReview, ReviewedCertificates};
 use crate::certificate_wishes::{AcmeMode, CertificateWishes, GatewayListeners, WishInputs};
 use crate::gateway_api::{GatewayApiSnapshot, GatewayPlan};
 use crate::host_owners::HostOwners;
-use crate::ingress_certificates;
 use crate::path_routes::ServedIngresses;
 use crate::served_certificates::{CertificateFault, TlsHost};
+use crate::{ingress_certificates, wildcard_owners};
 
-type Sites = BTreeMap<ListenerAddress, Option<ServerNames>>;
+pub(super) type Sites = BTreeMap<ListenerAddress, Option<ServerNames>>;
 
 impl RouteController {
     fn find_secret(&self, key: &ObjectKey) -> Option<Arc<Secret>> {
@@ -35,12 +35,17 @@ impl RouteController {
         &mut self,
         ingresses: &[Arc<Ingress>],
         snapshot: Option<&GatewayApiSnapshot>,
+        findings: &mut PendingNotices,
     ) -> HostOwners {
         let cache = &mut self.certificates;
         let holders = self.sources.as_mut().map(|sources| sources.certificates.holders(&sources.secrets, cache));
-        let mut owners = HostOwners::new(ingresses, holders.unwrap_or_default());
+        let holders = holders.unwrap_or_default();
+        let addresses = self.gateway_api.addresses();
+        let of_gateways = snapshot.map(|snapshot| snapshot.shared_hosts(&addresses)).unwrap_or_default();
+        let wildcards = wildcard_owners::find_rights(ingresses, of_gateways, &holders, findings);
+        let mut owners = HostOwners::new(ingresses, holders, wildcards);
         if let Some(snapshot) = snapshot {
-            snapshot.claim_hosts(&mut owners);
+            snapshot.claim_hosts(&mut owners, &addresses);
         }
         owners
     }
@@ -75,6 +80,20 @@ impl RouteController {
 
         let IngressPorts { http, https } = self.ingress_ports;
         sites.extend([(ListenerAddress::shared(http), None), (ListenerAddress::shared(https), Some(names))]);
+    }
+
+    pub(super) fn withhold_certificates(
+        &mut self,
+        served: &ServedIngresses<'_>,
+        plan: Option<&GatewayPlan<'_>>,
+        sites: &mut Sites,
+        findings: &mut PendingNotices,
+    ) {
+        let https = ListenerAddress::shared(self.ingress_ports.https);
+        let (Some(sources), Some(Some(names))) = (&self.sources, sites.get_mut(&https)) else { return };
+        let mut all = ingress_certificates::wildcard_certificates(served, &sources.secrets, &mut self.certificates);
+        all.extend(plan.into_iter().flat_map(|plan| plan.wildcard_certificates(https)));
+        wildcard_owners::withhold_certificates(served, &all, names, &self.self_signed, findings);
     }
 
     /// The hosts for which this gateway ends TLS.

@@ -21,7 +21,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use k8s_openapi::ByteString;
 use pki::{CertificateAuthority, Sans};
-use reachability::{Peers, UnreachablePeers};
+use reachability::UnreachablePeers;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Barrier;
@@ -30,29 +30,14 @@ use self::servers::{Gateway, Wire, empty, fetch, get, serve_echo};
 
 fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
     crate::Config {
-        cluster_domain: "cluster.local".to_owned(),
-        informers,
-        address: Ipv4Addr::LOCALHOST.into(),
         node: "server".to_owned(),
-        pod_ranges: Vec::new(),
-        pod: None,
         has_pool,
         wants_load_balancer: true,
-        virtual_address: None,
         trusted_proxies: crate::TrustedProxies {
             by_headers: vec!["127.0.0.1/32".parse().unwrap()],
             ..Default::default()
         },
-        agents: None,
-        redirects_to_https: false,
-        default_certificate: None,
-        acme: None,
-        is_rehearsal: false,
-        certificate_faults: tokio::sync::watch::Sender::default(),
-        peers: Peers::default(),
-        has_detour: false,
-        ports: tokio::sync::watch::Sender::default(),
-        has_routes: tokio::sync::watch::Sender::default(),
+        ..crate::Config::unpublished(informers)
     }
 }
 

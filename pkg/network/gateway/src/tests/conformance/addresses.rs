@@ -119,7 +119,17 @@ pub const CASES: &[Case] = &[
                     status: {addresses: [{type: IPAddress, value: 192.0.2.1}]}",
                 expected: "
                     Gateway gw Accepted=True Programmed=True address=192.0.2.1
-                    GET / => one",
+                    GET / => 404",
+            },
+            Step {
+                objects: "
+                    kind: Gateway
+                    metadata: {name: gw}
+                    spec: {addresses: [{value: 127.0.0.1}], listeners: [{name: http, port: 80, protocol: HTTP}]}
+                    status: {addresses: [{type: IPAddress, value: 127.0.0.1}]}
+                    ---
+                    {kind: Node, metadata: {name: second}, status: {addresses: [{type: InternalIP, address: 127.0.0.1}]}}",
+                expected: "GET / => one",
             },
         ],
     },

@@ -358,9 +358,9 @@ pub const CASES: &[Case] = &[
             objects: "
                 {kind: Gateway, metadata: {name: gw}, spec: {listeners: [{name: http, port: 80, protocol: HTTP}]}}
                 ---
-                {kind: Gateway, metadata: {name: second}, spec: {listeners: [{name: http, port: 80, protocol: HTTP}]}}
+                {kind: Gateway, metadata: {name: second}, spec: {listeners: [{name: http, port: 80, protocol: HTTP, hostname: b}]}}
                 ---
-                {kind: Gateway, metadata: {name: tls}, spec: {listeners: [{name: x, port: 80, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}]}}
+                {kind: Gateway, metadata: {name: tls, creationTimestamp: '2026-01-01T00:00:00Z'}, spec: {listeners: [{name: x, port: 80, hostname: c, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}]}}
                 ---
                 kind: HTTPRoute
                 metadata: {name: shared, creationTimestamp: '2026-01-01T00:00:00Z'}
@@ -368,7 +368,7 @@ pub const CASES: &[Case] = &[
                 ---
                 kind: HTTPRoute
                 metadata: {name: new, creationTimestamp: '2026-01-03T00:00:00Z'}
-                spec: {parentRefs: [{name: gw}], rules: [{backendRefs: [{name: two, port: 80}]}]}
+                spec: {parentRefs: [{name: gw}, {name: second}], rules: [{backendRefs: [{name: two, port: 80}]}]}
                 ---
                 kind: HTTPRoute
                 metadata: {name: old, creationTimestamp: '2026-01-02T00:00:00Z'}
@@ -378,7 +378,9 @@ pub const CASES: &[Case] = &[
                 HTTPRoute shared at second Accepted=True
                 Gateway tls listener x Accepted=False/PortUnavailable
                 GET /shared => one
-                GET / => three",
+                GET b/shared => one
+                GET / => two
+                GET b/ => three",
         }],
     },
     Case {

@@ -68,6 +68,16 @@ async fn snippets_and_classes_keep_their_protections_and_headers() {
 }
 
 #[tokio::test]
+async fn a_written_protection_holds_or_its_route_is_closed() {
+    play(include_str!("stories/protections.txt")).await;
+}
+
+#[tokio::test]
+async fn the_names_below_a_wildcard_and_its_certificate_need_permission() {
+    play(include_str!("stories/wildcards.txt")).await;
+}
+
+#[tokio::test]
 async fn routes_have_patterns_and_cors() {
     play(include_str!("stories/routes.txt")).await;
 }

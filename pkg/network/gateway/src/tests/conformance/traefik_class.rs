@@ -7,7 +7,7 @@ pub const CASES: &[Case] = &[
         name: "Traefik's prefixes are by characters, and its longest rule counts",
         steps: &[Step {
             objects: "
-                ingress a traefik Prefix:a/foo one tls n/rewrite-target=/ n/ssl-redirect=true
+                ingress a traefik Prefix:a/foo one tls n/rewrite-target=/
                 ingress exact traefik Exact:a/foo two
                 ingress urgent traefik Prefix:b/ two t/router.priority=100
                 ingress long traefik Prefix:b/long one

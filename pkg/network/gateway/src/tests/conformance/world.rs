@@ -15,9 +15,11 @@ use parking_lot::Mutex;
 use pki::{CertificateAuthority, Sans};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::watch;
 
 use super::certificates::CertificateReports;
 use super::short_form;
+use crate::ClosedRoute;
 use crate::sync::IngressPorts;
 use crate::tests::api::Api;
 use crate::tests::closed_port;
@@ -60,6 +62,7 @@ pub struct World {
     ports: Mutex<BTreeMap<u16, (TcpSocket, SocketAddr)>>,
     pub servers: BTreeMap<&'static str, SocketAddr>,
     certificates: CertificateReports,
+    closed: watch::Receiver<Vec<ClosedRoute>>,
     _slow: TcpListener,
 }
 
@@ -83,7 +86,8 @@ impl World {
         }
         let mut config = crate::tests::config(Informers::new(api.client(), shutdown.clone()), has_pool);
         let certificates = CertificateReports::attach(&mut config);
-        let world = Self { api, shutdown, ports: Mutex::default(), servers, certificates, _slow: slow };
+        let closed = config.closed_routes.subscribe();
+        let world = Self { api, shutdown, ports: Mutex::default(), servers, certificates, closed, _slow: slow };
         world.create_base();
         let ports = IngressPorts { http: world.port(80), https: world.port(443) };
         world.shutdown.spawn(crate::serve(config, ports, world.shutdown.clone()));
@@ -219,6 +223,8 @@ impl World {
     /// closed 8080
     /// wanted infra/tls=web.example
     /// problems has expired
+    /// status Ingress infra/web: it answers 503
+    /// survey none
     /// ```
     pub async fn expect(&self, lines: &str) -> Result<(), String> {
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -266,6 +272,13 @@ impl World {
     async fn request(&self, line: &str) -> Result<(), String> {
         if let Some(outcome) = self.certificates.compare(line) {
             return outcome;
+        }
+        if let Some(wanted) = line.strip_prefix("status ") {
+            return compare_closed(&self.closed.borrow(), wanted);
+        }
+        if let Some(wanted) = line.strip_prefix("survey ") {
+            let ports = IngressPorts { http: self.port(80), https: self.port(443) };
+            return compare_closed(&crate::survey::survey(self.api.client(), ports).await.unwrap(), wanted);
         }
         if let Some((server, wanted)) = line.strip_prefix("received ").and_then(|count| count.split_once('=')) {
             let found = received(self.servers[server]).to_string();
@@ -392,6 +405,13 @@ impl World {
         let response = send_whole(stream, wire, tls, request.body(empty()).unwrap()).await;
         response.map_err(|error| error.to_string())
     }
+}
+
+/// `wanted` is `none`, or a part of a route's description.
+fn compare_closed(routes: &[ClosedRoute], wanted: &str) -> Result<(), String> {
+    let is_met =
+        if wanted == "none" { routes.is_empty() } else { routes.iter().any(|one| one.to_string().contains(wanted)) };
+    if is_met { Ok(()) } else { Err(format!("there is {routes:?}")) }
 }
 
 /// Whether a status has a condition, or a listener a number of routes or some kinds.
