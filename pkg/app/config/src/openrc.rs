@@ -1,9 +1,10 @@
 //! The script that `install.sh` writes for OpenRC. Somebody's own script could say anything, so it is not read.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 
+use crate::environment_file::EnvironmentFormat;
 use crate::files::ReadFiles;
 use crate::invocation::{ServiceInvocation, arguments_in};
 
@@ -15,11 +16,11 @@ pub fn is_ours(script: &str) -> bool {
     script.lines().any(|line| line.starts_with(MARK))
 }
 
-/// OpenRC hands `arguments` to a shell, so they have quotation marks of their own.
-pub fn script(program: &Path, arguments: &str) -> String {
+/// OpenRC hands `program` and `arguments` to a shell, so they have quotation marks of their own.
+pub fn script(program: &str, arguments: &str) -> String {
     let assignment = |name: &str, value: &str| format!("\n{name}='{}'\n", value.replace('\'', r"'\''"));
     let text = TEMPLATE.replacen("\ncommand_args=\n", &assignment("command_args", arguments), 1);
-    text.replacen("\ncommand=\n", &assignment("command", &program.display().to_string()), 1)
+    text.replacen("\ncommand=\n", &assignment("command", program), 1)
 }
 
 /// The program and its arguments, as that shell gets them.
@@ -43,8 +44,7 @@ pub(crate) fn invocation(read: ReadFiles<'_>, name: &str) -> anyhow::Result<Opti
     let arguments = command_line(&script).and_then(|line| arguments_in(&shlex::split(&line)?));
     let arguments = arguments.with_context(|| format!("{source} runs neither `coracle server` nor `coracle agent`"))?;
     let variables = text(format!("/etc/coracle/{name}.env").into())?;
-    let pairs = variables.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='));
-    let environment = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let environment = EnvironmentFormat::OpenRc.variables(&variables).collect();
     Ok(Some(ServiceInvocation { source, arguments, environment, directory: "/".into() }))
 }
 
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn our_script_is_read_and_another_is_not() {
-        let ours = script("/opt/bin/coracle".as_ref(), r#"agent "--node-label=a 'b' \$c""#);
+        let ours = script("/opt/bin/coracle", r#"agent "--node-label=a 'b' \$c""#);
         let read = pretend(&[
             ("/etc/init.d/coracle-agent", &ours),
             ("/etc/coracle/coracle-agent.env", "CORACLE_TOKEN=a=$b\n"),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 
+use crate::environment_file::EnvironmentFormat;
 use crate::files::ReadFiles;
 use crate::invocation::{ServiceInvocation, arguments_in};
 
@@ -71,11 +72,11 @@ pub(crate) fn texts(read: ReadFiles<'_>, paths: &[PathBuf]) -> anyhow::Result<BT
     Ok(read(paths)?.into_iter().map(|(path, bytes)| (path, text(&bytes))).collect())
 }
 
-/// The pairs `KEY=VALUE` of a unit or an environment file. A backslash continues a line.
-pub fn assignments(text: &str, joint: &str) -> Vec<(String, String)> {
+/// The pairs `KEY=VALUE` of a unit. A backslash continues a line.
+pub fn assignments(text: &str) -> Vec<(String, String)> {
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])).collect();
     let pair = |line: &str| line.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
-    (lines.join("\n") + "\n").replace("\\\n", joint).lines().filter_map(pair).collect()
+    (lines.join("\n") + "\n").replace("\\\n", " ").lines().filter_map(pair).collect()
 }
 
 fn words(text: &str) -> anyhow::Result<Vec<String>> {
@@ -105,7 +106,7 @@ impl<'a> SystemdService<'a> {
 
     /// The values of a key. An empty one drops those before it.
     fn values(&self, key: &str) -> anyhow::Result<Vec<String>> {
-        let all = self.texts.iter().flat_map(|text| assignments(text, " "));
+        let all = self.texts.iter().flat_map(|text| assignments(text));
         let values: Vec<String> = all.filter(|(name, _)| name == key).map(|(_, value)| value).collect();
         let last = values.rsplit(String::is_empty).next().unwrap_or_default();
         last.iter().map(|value| self.without_specifiers(value)).collect()
@@ -149,10 +150,7 @@ impl<'a> SystemdService<'a> {
         let paths = self.environment_files()?;
         let files = texts(read, &paths)?;
         for text in paths.iter().filter_map(|path| files.get(path)) {
-            for (name, value) in assignments(text, "") {
-                let unquoted = if value.starts_with(['"', '\'']) { words(&value)?.concat() } else { value };
-                environment.insert(name, unquoted);
-            }
+            environment.extend(EnvironmentFormat::Systemd.variables(text));
         }
         Ok(environment)
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use cni::program::answer;
 use component_base::programs;
+use config::environment_file::EnvironmentFormat;
 use config::openrc;
 
 use crate::{ETC_DIR, remove_file, run};
@@ -44,6 +45,10 @@ pub enum ServiceManager {
 
 impl ServiceManager {
     pub const ALL: [Self; 2] = [Self::Systemd, Self::OpenRc];
+
+    pub fn environment_format(self) -> EnvironmentFormat {
+        if self == Self::Systemd { EnvironmentFormat::Systemd } else { EnvironmentFormat::OpenRc }
+    }
 
     pub fn running() -> Option<Self> {
         let runs = |directory, program| Path::new(directory).is_dir() && programs::is_installed(program);

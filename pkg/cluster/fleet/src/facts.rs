@@ -70,7 +70,7 @@ impl MachineFacts {
         let wanted = machine.setting("data-dir").unwrap_or(&places.data_dir);
         let targets = Vec::from_iter(machine.files.keys().map(String::as_str)).join(" ");
         let text = machine.login.call("facts", &[&places.data_dir, wanted, &targets]).await?;
-        let (lines, settings) = text.split_once("settings:\n").unwrap_or((&text, ""));
+        let (lines, settings) = text.split_once("\nsettings:\n").unwrap_or((&text, ""));
         let values: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once('=')).collect();
         let find = |key: &str| values.get(key).map(|value| (*value).to_owned());
         let get = |key: &str| find(key).unwrap_or_default();

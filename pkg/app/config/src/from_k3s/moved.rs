@@ -18,6 +18,7 @@ use super::named_files;
 use super::service::{self, K3sService, below};
 use crate::config_sources::{self, Settings};
 use crate::config_values::{self, ConfigValue};
+use crate::environment_file::{EnvironmentEntry, EnvironmentFormat};
 use crate::k3s::{K3sTranslation, table};
 
 pub const CONFIG: &str = "config.yaml";
@@ -104,11 +105,14 @@ impl MovedSettings {
             self.left_out.push(format!("the variables in {}: the copy lacks that file", file.display()));
         }
 
-        let (mut variables, mut proxies) = (Keys::new(), String::new());
+        let (mut variables, mut proxies) = (Keys::new(), Vec::new());
         for (name, value) in service.variables.iter().filter(|(_, value)| !value.is_empty()) {
             match given::key_of_variable(name) {
                 Some(key) => drop(variables.insert(key.to_owned(), vec![value.clone()])),
-                None if PROXIES.contains(&name.to_uppercase().as_str()) => proxies += &format!("{name}={value}\n"),
+                None if PROXIES.contains(&name.to_uppercase().as_str()) => {
+                    // A list may go on in further lines, which a file for OpenRC cannot hold.
+                    proxies.push(EnvironmentEntry::Variable { name: name.clone(), value: value.replace('\n', " ") });
+                }
                 None if name.starts_with("CONTAINERD_") && name.ends_with("_PROXY") => {
                     self.left_out
                         .push(format!("the variable {name}: containerd gets the proxies of Coracle's service"));
@@ -118,7 +122,9 @@ impl MovedSettings {
         }
         if !proxies.is_empty() {
             let name = if service.is_agent { "coracle-agent.env" } else { "coracle.env" };
-            self.files.push((name.into(), proxies.into_bytes()));
+            let has_openrc = Path::new("/run/openrc").is_dir();
+            let format = if has_openrc { EnvironmentFormat::OpenRc } else { EnvironmentFormat::Systemd };
+            self.files.push((name.into(), format.text(&proxies).into_bytes()));
         }
         (flags, variables)
     }

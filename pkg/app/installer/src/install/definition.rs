@@ -4,13 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
+use config::environment_file::EnvironmentEntry;
 use config::openrc;
 
+use super::words;
 use crate::service::{Role, Service, ServiceManager};
 
 const PROXIES: [&str; 6] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"];
+const LINE_BREAKS: [char; 2] = ['\r', '\n'];
 /// They replace a server's data.
 const FOR_ONE_START: [&str; 3] = ["resync", "cluster-reset", "cluster-reset-restore-path"];
+
+/// Whether the service gets this variable of the installation.
+pub fn is_for_service(name: &str) -> bool {
+    name.starts_with("CORACLE_") || PROXIES.contains(&name)
+}
 
 /// What this run gives.
 pub struct GivenSettings {
@@ -21,12 +29,16 @@ pub struct GivenSettings {
 impl GivenSettings {
     pub fn new(flags: &[String], environment: &BTreeMap<String, String>) -> anyhow::Result<Self> {
         let mut variables = environment.clone();
-        variables.retain(|name, _| name.starts_with("CORACLE_") || PROXIES.contains(&name.as_str()));
+        variables.retain(|name, _| is_for_service(name));
 
-        ensure!(!flags.iter().any(|flag| flag.contains('\n')), "a flag has a line break");
+        ensure!(
+            !flags.iter().any(|flag| flag.contains(char::is_control)),
+            "a flag has a line break or another control character"
+        );
         for (name, value) in &mut variables {
-            value.truncate(value.trim_end_matches(['\r', '\n']).len());
-            ensure!(!value.contains('\n'), "{name} has a line break");
+            value.truncate(value.trim_end_matches(LINE_BREAKS).len());
+            ensure!(name.chars().all(|sign| sign.is_ascii_alphanumeric() || sign == '_'), "{name:?} is no variable");
+            ensure!(!value.contains(LINE_BREAKS), "{name} has a line break");
         }
         Ok(Self { flags: flags.to_vec(), variables })
     }
@@ -42,8 +54,7 @@ pub struct ServiceDefinition {
     pub bin_dir: Option<PathBuf>,
     /// With their quotation marks, so that an administrator's edits stay as they are.
     flags: Vec<String>,
-    /// The lines of the environment file.
-    variables: Vec<String>,
+    variables: Vec<EnvironmentEntry>,
     /// The names of the settings that this run gives.
     given: BTreeSet<String>,
     pub has_earlier_flags: bool,
@@ -57,19 +68,19 @@ impl ServiceDefinition {
             ServiceManager::Systemd => exec_start(text),
             ServiceManager::OpenRc => openrc::command_line(text).unwrap_or_default(),
         };
-        let words = quoted_words(&command);
-        let program = words.first().map(|word| Path::new(word.trim_matches('"')));
+        let words = words::split(&command);
+        let program = words.first().and_then(|word| words::program_in(service.manager, word));
         let program = program.filter(|path| path.is_absolute() && path.ends_with("coracle"));
 
         Self {
-            bin_dir: program.and_then(Path::parent).map(Path::to_owned),
+            bin_dir: program.as_deref().and_then(Path::parent).map(Path::to_owned),
             flags: words
                 .iter()
-                .skip_while(|word| word.trim_matches('"') != service.role.as_str())
+                .skip_while(|word| word.trim_matches(['"', '\'']) != service.role.as_str())
                 .skip(1)
                 .cloned()
                 .collect(),
-            variables: environment_file.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect(),
+            variables: service.manager.environment_format().entries(environment_file),
             ..Self::default()
         }
     }
@@ -85,10 +96,10 @@ impl ServiceDefinition {
         }
         self.given = names;
         self.has_earlier_flags = !self.flags.is_empty();
-        self.flags.extend(given.flags.iter().map(|flag| quoted(manager, flag)));
+        self.flags.extend(given.flags.iter().map(|flag| words::of_flag(manager, flag)));
 
-        let variables = given.variables.iter().filter(|(_, value)| !value.is_empty());
-        self.variables.extend(variables.map(|(name, value)| format!("{name}={value}")));
+        let variables = given.variables.clone().into_iter().filter(|(_, value)| !value.is_empty());
+        self.variables.extend(variables.map(|(name, value)| EnvironmentEntry::Variable { name, value }));
         self.names_data_dir = given.flags.iter().any(|flag| is_flag(flag) && setting_of(flag) == "data-dir")
             || given.variables.get("CORACLE_DATA_DIR").is_some_and(|value| !value.is_empty());
         self
@@ -104,12 +115,13 @@ impl ServiceDefinition {
             }
             is_kept
         });
-        self.variables.retain(|line| setting_of(line) != setting);
+        self.variables
+            .retain(|entry| !matches!(entry, EnvironmentEntry::Variable { name, .. } if setting_of(name) == setting));
         self
     }
 
     pub fn with_flag(mut self, manager: ServiceManager, flag: &str) -> Self {
-        self.flags.push(quoted(manager, flag));
+        self.flags.push(words::of_flag(manager, flag));
         self
     }
 
@@ -118,8 +130,8 @@ impl ServiceDefinition {
         self.given.contains(setting)
     }
 
-    pub fn environment_text(&self) -> String {
-        self.variables.iter().flat_map(|line| [line, "\n"]).collect()
+    pub fn environment_text(&self, manager: ServiceManager) -> String {
+        manager.environment_format().text(&self.variables)
     }
 
     fn arguments(&self, role: Role) -> String {
@@ -127,12 +139,13 @@ impl ServiceDefinition {
     }
 
     pub fn as_unit(&self, template: &str, program: &Path, role: Role) -> String {
-        let start = format!("ExecStart={} {}", program.display(), self.arguments(role));
+        let start =
+            format!("ExecStart={} {}", words::of_program(ServiceManager::Systemd, program), self.arguments(role));
         template.lines().flat_map(|line| [if line.starts_with("ExecStart=") { &start } else { line }, "\n"]).collect()
     }
 
     pub fn as_openrc_script(&self, program: &Path, role: Role) -> String {
-        openrc::script(program, &self.arguments(role))
+        openrc::script(&words::of_program(ServiceManager::OpenRc, program), &self.arguments(role))
     }
 }
 
@@ -159,39 +172,9 @@ fn setting_of(word: &str) -> String {
     name.to_owned()
 }
 
-fn quoted(manager: ServiceManager, flag: &str) -> String {
-    let escaped = flag.replace('\\', "\\\\").replace('"', "\\\"");
-    match manager {
-        ServiceManager::Systemd => format!("\"{}\"", escaped.replace('%', "%%").replace('$', "$$")),
-        ServiceManager::OpenRc => format!("\"{}\"", escaped.replace('$', "\\$").replace('`', "\\`")),
-    }
-}
-
 fn exec_start(unit: &str) -> String {
-    let last = config::unit::assignments(unit, " ").into_iter().rfind(|(key, _)| key == "ExecStart");
+    let last = config::unit::assignments(unit).into_iter().rfind(|(key, _)| key == "ExecStart");
     last.map(|(_, command)| command).unwrap_or_default()
-}
-
-fn quoted_words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
-    let mut signs = line.chars();
-    while let Some(sign) = signs.next() {
-        if quote.is_none() && sign.is_whitespace() {
-            words.push(std::mem::take(&mut word));
-            continue;
-        }
-
-        word.push(sign);
-        match (quote, sign) {
-            (None | Some('"'), '\\') => word.extend(signs.next()),
-            (None, '"' | '\'') => quote = Some(sign),
-            (Some(open), _) if open == sign => quote = None,
-            _ => {}
-        }
-    }
-    words.push(word);
-    words.retain(|word| !word.is_empty());
-    words
 }
 
 #[cfg(test)]
@@ -212,7 +195,7 @@ mod tests {
                 ServiceManager::Systemd => new.as_unit("[Service]\nExecStart=x\n", &program, Role::Server),
                 ServiceManager::OpenRc => new.as_openrc_script(&program, Role::Server),
             };
-            Self(self.0, text, new.environment_text())
+            Self(self.0, text, new.environment_text(self.0))
         }
 
         fn definition(&self) -> ServiceDefinition {
@@ -228,7 +211,7 @@ mod tests {
     fn an_upgrade_changes_only_the_settings_that_it_gives() {
         for (manager, label) in [
             (ServiceManager::Systemd, r#""--node-label=a \"b\" \\ $$c %%d 'e'""#),
-            (ServiceManager::OpenRc, r#""--node-label=a \"b\" \\ \$c %d 'e'""#),
+            (ServiceManager::OpenRc, r#""--node-label=a ""\"b\" ""\\ ""\$c ""%d ""'e'""#),
         ] {
             let variables = [("CORACLE_TOKEN", "a=\n"), ("CORACLE_URL", "u"), ("HTTPS_PROXY", "p"), ("HOME", "/")];
             let flags = ["-d", "/a", r#"--node-label=a "b" \ $c %d 'e'"#, "--pod-max-pids", "-1"];
@@ -259,11 +242,32 @@ mod tests {
         let installed =
             Installed(ServiceManager::Systemd, unit, "CORACLE_DEFAULT_RUNTIME=crun\nCORACLE_URL=u\n".to_owned());
         let rest = installed.definition().without("default-runtime");
-        assert_eq!([rest.flags.join(" "), rest.environment_text()], ["--selinux", "CORACLE_URL=u\n"]);
+        assert_eq!([rest.flags.join(" "), rest.environment_text(installed.0)], ["--selinux", "CORACLE_URL=u\n"]);
+    }
+
+    /// Version 0.6.0 wrote each value as it got it, whatever the manager made of that.
+    #[test]
+    fn earlier_variables_keep_their_meaning_and_swallow_no_new_one() {
+        let earlier = "# why\nHTTP_PROXY='a b'\nCORACLE_TOKEN=a\\b\\\n";
+        for (manager, expected) in [
+            (
+                ServiceManager::Systemd,
+                "# why\nHTTP_PROXY=\"a b\"\nCORACLE_TOKEN=ab\nNO_PROXY=\"\\\"c\\\\\"\n".to_owned(),
+            ),
+            (ServiceManager::OpenRc, format!("{earlier}NO_PROXY=\"c\\\n")),
+        ] {
+            let installed = Installed(manager, String::new(), earlier.to_owned());
+            assert_eq!(installed.change(&[("NO_PROXY", "\"c\\")], &[], true).2, expected);
+        }
     }
 
     #[test]
-    fn a_flag_cannot_add_a_line_to_the_unit() {
-        assert!(GivenSettings::new(&["--a=b\nExecStop=c".to_owned()], &BTreeMap::new()).is_err());
+    fn no_text_adds_a_line_to_the_files() {
+        for text in ["a\nExecStop=b", "a\rExecStop=b"] {
+            assert!(GivenSettings::new(&[format!("--a={text}")], &BTreeMap::new()).is_err());
+            for variable in [("CORACLE_A".to_owned(), text.to_owned()), (format!("CORACLE_{text}"), "a".to_owned())] {
+                assert!(GivenSettings::new(&[], &[variable].into()).is_err());
+            }
+        }
     }
 }
