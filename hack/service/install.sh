@@ -1,5 +1,6 @@
 #!/bin/sh
 # Installs Coracle as a service of systemd or OpenRC, with the manual, and starts it. Run a newer one to upgrade; pods keep running.
+# Before an upgrade closes something that is in use, it names that, and at a terminal it asks.
 # Beside the binary coracle, it installs that unpacked archive. Elsewhere, it downloads one and verifies its checksum.
 # Missing programs, such as containerd, come from the full archive, or else from the machine's package manager.
 #
@@ -155,19 +156,24 @@ download_and_install() {
     # shellcheck disable=SC2086 # a word on each line
     set -- $words "$@"
     unset IFS
+    # Standard input may be this script, so the answer to a question comes from the terminal.
+    input=/dev/null
+    [ ! -t 2 ] || ! (exec </dev/tty) 2>/dev/null || input=/dev/tty
     # shellcheck disable=SC2086 # a list of words
-    $sudo sh "$scratch/$name/install.sh" "$@" </dev/null
+    $sudo sh "$scratch/$name/install.sh" "$@" <"$input"
 }
 
 main() {
     # From a pipe, $0 is the shell.
     here=
     [ ! -f "$0" ] || [ "$(head -c 9 "$0")" != '#!/bin/sh' ] || here=$(cd "$(dirname "$0")" && pwd)
-    case " $* " in *" --help "* | *" -h "*)
-        [ -n "$here" ] || die "save install.sh to a file, and read its first lines"
-        sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0"
-        exit 0 ;;
-    esac
+    for argument; do
+        case $argument in --help | -h)
+            [ -n "$here" ] || die "save install.sh to a file, and read its first lines"
+            sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0"
+            exit 0 ;;
+        esac
+    done
 
     if [ -n "$here" ] && [ -e "$here/coracle" ]; then
         install_with "$here/coracle" "${INSTALL_CORACLE_FROM:-$here}" "$@"

@@ -17,7 +17,7 @@ use futures::future::LocalBoxFuture;
 use serde_json::json;
 
 use crate::machine::removal::MachineRemoval;
-use crate::question::{ask, choose};
+use crate::question::{allows, ask, choose};
 use crate::settings;
 
 static CLI: LazyLock<clap::Command> = LazyLock::new(Cli::command);
@@ -43,11 +43,12 @@ pub fn run(
         let remover = &FleetRemover { answers, patience: timeout };
         let say = |line: &str| println!("{line}");
         let confirm = |question: &str| answers.yes || ask(question);
+        let allows = &|question: &str| answers.yes || allows(question);
         if matches!(command, ClusterCommand::Init) {
             return init(&path);
         }
         let file = ClusterFile::read(&path, PROGRAM)?;
-        let fleet = Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm, remover };
+        let fleet = Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm, allows, remover };
         let outcome = run_on(&fleet, command, &path).await;
         fleet.close().await;
         outcome

@@ -20,6 +20,11 @@ pub fn ask(question: &str) -> bool {
     answer_to(&format!("{question} [y/N]")).is_some_and(|answer| answer == "y" || answer == "yes")
 }
 
+/// Without a terminal, the answer is yes.
+pub fn allows(question: &str) -> bool {
+    !is_at_terminal() || ask(question)
+}
+
 fn answer_to(prompt: &str) -> Option<String> {
     ask_for_text(prompt).map(|answer| answer.to_lowercase())
 }

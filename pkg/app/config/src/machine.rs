@@ -63,6 +63,13 @@ pub enum InstallerCommand {
         #[arg(last = true)]
         arguments: Vec<String>,
     },
+    /// Name what this program closes if it replaces another, for `coracle cluster` and the Debian package
+    NameClosed {
+        /// The program that is replaced
+        replaced: PathBuf,
+        /// The configuration file that the service will have, if it changes too
+        future_config: Option<PathBuf>,
+    },
     /// coracle-killall
     Killall {
         /// The script's arguments

@@ -1,8 +1,10 @@
 //! Makes the cluster as the file describes it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::status::ClusterStatus;
+use component_base::logging::printable;
 use futures::future::LocalBoxFuture;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
@@ -27,7 +29,7 @@ impl Fleet<'_> {
         Box::pin(async move {
             let work = async {
                 let ClusterSurvey { steps, api, status } = self.survey().await?;
-                let run = ApplyRun { fleet: self, api, steps: &steps };
+                let mut run = ApplyRun { fleet: self, api, steps: &steps, closed: BTreeMap::new() };
                 run.check(status.as_ref()).await?;
                 let outcome = run.change_all(matches!(status, Some(Ok(_)))).await;
                 outcome.map_err(|error| Error::Stopped(Box::new(error)))?;
@@ -42,6 +44,8 @@ struct ApplyRun<'a> {
     fleet: &'a Fleet<'a>,
     api: ClusterApi<'a>,
     steps: &'a [PlanStep<'a>],
+    /// The lines on what the upgrade closes, each with the addresses of its machines.
+    closed: BTreeMap<String, Vec<&'a str>>,
 }
 
 /// Waits for all, so that no machine is left in the middle of a step, and returns the first error.
@@ -54,8 +58,8 @@ impl<'a> ApplyRun<'a> {
         self.steps.iter().filter(move |step| step.is(action, is_server))
     }
 
-    /// Lets each machine check the archive and its settings, and the user confirm the loss of outdated data.
-    async fn check(&self, status: Option<&Result<ClusterStatus, Error>>) -> Result<(), Error> {
+    /// Lets each machine check the archive and its settings, and the user confirm what closes and the loss of outdated data.
+    async fn check(&mut self, status: Option<&Result<ClusterStatus, Error>>) -> Result<(), Error> {
         let is_running =
             |step: &&PlanStep<'_>| step.machine.is_server && step.facts.is_member() && step.facts.running.is_some();
         let mut problems = Vec::new();
@@ -74,9 +78,18 @@ impl<'a> ApplyRun<'a> {
             }
             _ => {}
         }
-        let changing = || self.steps.iter().filter(|step| step.action != MachineAction::Nothing);
+        let steps = self.steps;
+        let changing = || steps.iter().filter(|step| step.action != MachineAction::Nothing);
         let checked = join_all(changing().map(|step| self.fleet.in_time(step.machine, self.check_one(step)))).await;
-        problems.extend(checked.into_iter().filter_map(Result::err).map(|error| error.to_string()));
+        for (step, outcome) in changing().zip(checked) {
+            let lines = outcome.map_err(|error| problems.push(error.to_string())).unwrap_or_default();
+            for line in lines.lines() {
+                self.closed.entry(printable(line)).or_default().push(step.machine.address());
+            }
+        }
+        if problems.is_empty() {
+            problems.extend(self.confirm_closed().await);
+        }
         if problems.is_empty() {
             problems.extend(self.confirm_rejoins().await);
         }
@@ -84,6 +97,17 @@ impl<'a> ApplyRun<'a> {
             join_all(changing().map(|step| step.machine.login.call("unstage", &[]))).await;
         }
         Error::unless_empty(problems)
+    }
+
+    /// Shows what the upgrade closes. Returns the problem if the user stops it.
+    async fn confirm_closed(&self) -> Option<String> {
+        for (line, addresses) in &self.closed {
+            (self.fleet.say)(&format!("{}  {line}", addresses.join(", ")));
+        }
+
+        let closes = self.closed.keys().any(|line| line.starts_with("warning: "));
+        let is_stopped = closes && !self.fleet.is_confirmed(self.fleet.allows, "Go on with the upgrade?").await;
+        is_stopped.then(|| "the upgrade closes something that is in use; confirm that, or give --yes".to_owned())
     }
 
     /// Returns the problem if the user does not agree.
@@ -99,11 +123,15 @@ impl<'a> ApplyRun<'a> {
              them join anew?",
             servers(false)
         );
-        let is_confirmed = self.fleet.is_confirmed(&question).await;
+        let is_confirmed = self.fleet.is_confirmed(self.fleet.confirm, &question).await;
         (!is_confirmed).then(|| format!("{outdated} must join anew; confirm that, or give --yes"))
     }
 
-    async fn check_one(&self, PlanStep { machine, facts, release, installs, .. }: &PlanStep<'_>) -> Result<(), Error> {
+    /// Returns the lines on what the machine's upgrade closes.
+    async fn check_one(
+        &self,
+        PlanStep { machine, facts, release, installs, .. }: &PlanStep<'_>,
+    ) -> Result<String, Error> {
         match installs {
             true => machine.login.stage(&release.archive).await?,
             // An interrupted run may have left another archive.
@@ -113,7 +141,7 @@ impl<'a> ApplyRun<'a> {
             facts.role.is_empty() && machine.runs_node() && machine.setting("container-runtime-endpoint").is_none();
         let (settings, files) = carried::for_trial(&machine.settings, &machine.files);
         let arguments = [machine.role(), &config_text(&settings), if is_new_node { "yes" } else { "" }, &files];
-        machine.login.call("check", &arguments).await.map(drop)
+        machine.login.call("check", &arguments).await
     }
 
     async fn change_all(&self, is_reachable: bool) -> Result<(), Error> {
@@ -259,7 +287,9 @@ impl<'a> ApplyRun<'a> {
             error => login.error(format!("{} did not become ready: {error}", facts.name)),
         };
         let warnings = self.fleet.in_time(machine, login.call("change", &arguments)).await.map_err(unready)?;
-        warnings.lines().for_each(|warning| self.fleet.tell(machine, warning));
+        for warning in warnings.lines().filter(|warning| !self.closed.contains_key(*warning)) {
+            self.fleet.tell(machine, printable(warning));
+        }
         self.fleet.until(async || self.check_working(step).await).await.map_err(unready)?;
         self.fleet.in_time(machine, login.call("finish", &[])).await?;
         self.fleet.tell(machine, format!("ready after {:.1} s", begun.elapsed().as_secs_f32()));

@@ -30,6 +30,8 @@ pub struct Fleet<'a> {
     pub say: &'a dyn Fn(&str),
     /// Asks the user a question, and returns true for yes.
     pub confirm: &'a dyn Fn(&str) -> bool,
+    /// The same for a question whose answer is yes if nobody can be asked.
+    pub allows: &'a dyn Fn(&str) -> bool,
     pub remover: &'a dyn MachineRemover,
 }
 
@@ -55,8 +57,9 @@ impl Fleet<'_> {
         join_all(self.file.machines.iter().map(|machine| machine.login.connection.close())).await;
     }
 
-    pub(crate) async fn is_confirmed(&self, question: &str) -> bool {
-        let is_confirmed = (self.confirm)(question);
+    /// `ask` is one of the two kinds of question.
+    pub(crate) async fn is_confirmed(&self, ask: &dyn Fn(&str) -> bool, question: &str) -> bool {
+        let is_confirmed = ask(question);
         // The lock may have been lost while the question was open.
         tokio::task::yield_now().await;
         is_confirmed

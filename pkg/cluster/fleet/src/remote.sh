@@ -31,7 +31,7 @@ find_unit() {
     */coracle.service) role=server ;;
     */coracle-agent.service) role=agent unit=coracle-agent ;;
     esac
-    program=$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$unit_file")
+    program=$(sed -nE -e 's/%%/%/g' -e 's/^ExecStart=("([^"]*)"|([^" ]*)).*/\2\3/p' "$unit_file")
     [ -n "$program" ] || [ ! -e /usr/lib/systemd/system/coracle.service ] || program=/usr/bin/coracle
     program=${program:-/usr/local/bin/coracle}
 }
@@ -56,6 +56,7 @@ places() {
     [ "$role" = agent ] || set -- "$1 $2"
     for key in $1; do
         value=$(setting "$key")
+        [ "$(printf %s "$value" | wc -l)" = 0 ] || fail "its setting $key has a line break"
         printf '%s=%s\n' "$key" "$value"
     done
 }
@@ -71,7 +72,7 @@ read_files() {
     done
 }
 
-digest() { sha256sum "$1" 2>/dev/null | cut -d ' ' -f 1; }
+digest() { sha256sum 2>/dev/null <"$1" | cut -d ' ' -f 1; }
 
 # newest_aside DATA_DIR: the directory that the last restore or new join has set aside, if there is one.
 newest_aside() { printf '%s\n' "$1"/server-old-* | sort -V | tail -n 1; }
@@ -131,16 +132,18 @@ use_staged_program() {
     done
 }
 
-# check ROLE SETTINGS NEW_NODE FILES: prints the problems of the settings, and those of the machine if it gets its first node.
+# check ROLE SETTINGS NEW_NODE FILES: fails for the problems of the settings, and those of the machine if it gets its first node.
+# It prints what the staged archive closes.
 check() {
     if [ -z "$role" ] && [ -e /usr/lib/systemd/system/coracle.service ]; then
         [ "$1" = server ] || unit=coracle-agent
         fail "the Debian package has no enabled service; run: systemctl enable $unit"
     fi
+    installed=$program
     use_staged_program
     said=$("$program" --version 2>&1) || fail "the archive's program does not run on this $(uname -m) machine: $said"
     if [ -n "$role" ]; then
-        versions=$({ "$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$unit_file")" --version && echo "$said"; } | cut -d ' ' -f 2)
+        versions=$({ "$installed" --version && echo "$said"; } | cut -d ' ' -f 2)
         [ "$(echo "$versions" | sort -V)" = "$versions" ] || fail "the archive is older than the installed Coracle"
     fi
     trial=$(mktemp -d)
@@ -153,6 +156,9 @@ check() {
     if "$program" check-settings --help >/dev/null 2>&1; then
         said=$("$program" check-settings "$1" "$trial/config.yaml" 2>&1) ||
             fail "$(printf '%s\n' "$said" | sed -e 's/^error: //' -e "s|$trial/config.yaml.d/${settings##*/}|settings|" -e "s|$trial|$etc|" -e "s|$trial_files||g")"
+    fi
+    if [ -n "$role" ] && [ "$program" != "$installed" ]; then
+        "$program" installer name-closed "$installed" "$trial/config.yaml" 2>&1 | sed -n 's/^==> //p'
     fi
     [ -n "$3" ] || return 0
     ! said=$("$program" check-config 2>&1) || return 0

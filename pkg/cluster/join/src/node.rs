@@ -40,6 +40,17 @@ pub fn saved_info(data_dir: &Path) -> Option<ClusterInfo> {
     ClusterDirectory::of(data_dir).load().map(|(_, info)| info)
 }
 
+/// A client with the node's saved certificate, for another process than the agent's. `server` is a URL.
+pub fn saved_client(data_dir: &Path, server: &str, node_name: &str) -> Result<client::Client, Error> {
+    let directory = ClusterDirectory::of(data_dir);
+    let (ca_pem, info) = directory.load().ok_or(Error::TokenNeeded)?;
+    let leaf = directory.client_certificate(node_name).load()?.ok_or(Error::TokenNeeded)?;
+
+    let cluster = ClusterClient::known(server, Some(directory.servers()), ca_pem)?;
+    cluster.follow(&info)?;
+    Ok(cluster.connect(Some(&TlsIdentity::new(&leaf)?))?.client("coracle"))
+}
+
 /// What an agent was started with.
 pub struct AgentConfig<'a> {
     pub data_dir: &'a Path,

@@ -1,5 +1,6 @@
 //! `coracle cluster` over real SSH servers.
 
+pub mod closing;
 pub mod obstacles;
 pub mod replacements;
 pub mod restores;
@@ -18,7 +19,7 @@ use super::application::{self, LOAD_BALANCER_IP, VIP};
 use super::installing::pack_program;
 use super::scenarios::explained;
 use super::together::step;
-use super::{Host, sshd, traffic};
+use super::{Host, sshd, terminal, traffic};
 use crate::host::binary;
 use crate::host::{EVICTION, shell, work_dir};
 use crate::kubectl::{Kubectl, eventually};
@@ -72,12 +73,22 @@ pub fn applied() -> anyhow::Result<()> {
     })
 }
 
+/// Returns the path of the archive in the run's directory.
+fn pack(directory: &str, program: &Path) -> anyhow::Result<String> {
+    let sum = pack_program(&work_dir().join(directory), program)?;
+    Ok(format!("{directory}/{}", sum.split_whitespace().last().unwrap_or_default()))
+}
+
+/// Returns the command that installs the archive on a host.
+fn unpack(archive: &str) -> anyhow::Result<String> {
+    let directory = work_dir().join("unpacked");
+    fs::create_dir_all(&directory)?;
+    shell(&format!("tar -C {} --strip-components=1 -xzf {}/{archive}", directory.display(), work_dir().display()))?;
+    Ok(format!("env PATH=/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin {}/install.sh", directory.display()))
+}
+
 /// The paths of an earlier archive and of this build's.
 fn archives() -> anyhow::Result<(String, String)> {
-    let pack = |directory: &str, program: &Path| {
-        let sum = pack_program(&work_dir().join(directory), program)?;
-        anyhow::Ok(format!("{directory}/{}", sum.split_whitespace().last().unwrap_or_default()))
-    };
     let new = pack("new", &binary())?;
     if let Some(previous) = std::env::var_os(PREVIOUS) {
         let old = "previous.tar.gz";
@@ -139,6 +150,12 @@ fn finish(run: Child) -> anyhow::Result<String> {
 
 fn cluster(line: &str) -> anyhow::Result<String> {
     finish(start(line)?).inspect(|said| println!("{said}"))
+}
+
+fn at_terminal(line: &str, answers: &str, code: i32, parts: &[&str]) -> anyhow::Result<()> {
+    let mut script = Command::new("script");
+    script.current_dir(work_dir()).env("XDG_RUNTIME_DIR", SOCKETS);
+    terminal::converse(script, &format!("{} cluster {line}", binary().display()), answers, code, parts)
 }
 
 fn refused(line: &str, parts: &[&str]) -> anyhow::Result<()> {
@@ -228,7 +245,11 @@ fn upgrade(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     println!("{said}");
     ensure!(!before.is_empty() && pods() == before, "pods have restarted: {before:?} became {:?}", pods());
     ensure!(failures.is_empty(), "{failures:?}");
-    let steps: Vec<&str> = said.lines().filter_map(|line| line.split_whitespace().nth(1)).collect();
+    let steps: Vec<&str> = said
+        .lines()
+        .filter(|line| !line.contains("  warning: "))
+        .filter_map(|line| line.split_whitespace().nth(1))
+        .collect();
     let expected = [vec!["saved"], ["restarting", "ready"].repeat(hosts.len())].concat();
     ensure!(steps[hosts.len()..].starts_with(&expected), "it does not go one at a time, after a snapshot");
     Ok(())
@@ -287,11 +308,7 @@ fn interrupted(hosts: &[Host]) -> anyhow::Result<()> {
 
 /// The others join it in runs that are killed.
 fn adopted(hosts: &[Host], archive: &str) -> anyhow::Result<()> {
-    let directory = work_dir().join("unpacked");
-    fs::create_dir_all(&directory)?;
-    shell(&format!("tar -C {} --strip-components=1 -xzf {}/{archive}", directory.display(), work_dir().display()))?;
-    let path = "/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin";
-    hosts[1].run(&format!("env PATH={path} {}/install.sh server --node-name=by-hand", directory.display()))?;
+    hosts[1].run(&format!("{} server --node-name=by-hand", unpack(archive)?))?;
     let k = hosts[1].kubectl()?;
     k.run("create configmap kept")?;
     interrupted(hosts)?;

@@ -33,7 +33,7 @@ pub fn machine(service: Service, has_manager: bool) -> anyhow::Result<()> {
     ensure!(
         !other.is_installed(),
         "this machine is installed as {0} ({1}): to upgrade it, run install.sh {0}; to change its role, first run \
-         coracle-uninstall, which deletes its data",
+         coracle-uninstall, and let it delete the data",
         other.role.as_str(),
         other.file().display()
     );
@@ -109,13 +109,13 @@ pub fn earlier_version(installation: &Installation) -> anyhow::Result<()> {
 /// The service as it will be.
 pub struct FutureService {
     /// systemd understands more forms than Coracle does.
-    invocation: anyhow::Result<ServiceInvocation>,
+    pub invocation: anyhow::Result<ServiceInvocation>,
     settings: Option<EffectiveSettings>,
     /// The machine has never run a node.
     pub is_new: bool,
 }
 
-fn has_data(data_dir: &Path) -> bool {
+pub fn has_data(data_dir: &Path) -> bool {
     data_dir.join("server/db").exists() || data_dir.join("agent/cluster").exists()
 }
 
@@ -124,7 +124,7 @@ impl FutureService {
         let service = installation.service;
         let new = [
             (service.file(), installation.service_text(definition)?.into_bytes()),
-            (service.environment_file(), definition.environment_text().into_bytes()),
+            (service.environment_file(), definition.environment_text(service.manager).into_bytes()),
         ];
         let read = |paths: &[PathBuf]| {
             let mut found = Vec::new();

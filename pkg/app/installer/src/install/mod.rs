@@ -4,18 +4,23 @@ mod advice;
 mod archive;
 pub(crate) mod bundle;
 mod checks;
+mod closing;
 mod definition;
 pub(crate) mod manual;
 mod packages;
 mod runtime;
 mod start;
+mod words;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
+use component_base::logging::printable;
 use component_base::{durable, programs};
+use config::invocation::ServiceInvocation;
+use config::{files, unit};
 
 use self::archive::{Archive, Version};
 use self::bundle::{Demand, Found};
@@ -40,8 +45,9 @@ fn find_program(bundle: &Path, name: &str) -> Found {
     }
 }
 
+/// One line, whatever the names and values in it are.
 fn say(text: &str) {
-    tell(&format!("==> {text}"));
+    tell(&format!("==> {}", printable(text)));
 }
 
 /// `coracle cluster` shows these lines too, and finds them by their beginning.
@@ -60,20 +66,19 @@ struct Installation {
     installed: Option<Version>,
 }
 
-/// `arguments` are those of the script: maybe a role, and then flags.
-pub fn run(archive_dir: &Path, arguments: &[String]) -> anyhow::Result<()> {
-    let text =
-        |(name, value): (std::ffi::OsString, std::ffi::OsString)| name.into_string().ok().zip(value.into_string().ok());
-    let variables = BTreeMap::from_iter(std::env::vars_os().filter_map(text));
+/// `arguments` are those of the script: maybe a role, and then flags. `goes_on` decides about an upgrade that closes something.
+pub fn run(archive_dir: &Path, arguments: &[String], goes_on: &dyn Fn() -> bool) -> anyhow::Result<()> {
+    let variables = variables()?;
     let option = |name: &str| variables.get(name).filter(|value| !value.is_empty());
     let root = option("DESTDIR").map(PathBuf::from);
-    let read = |file: PathBuf| fs::read_to_string(below(root.as_deref(), &file)).ok();
+    let read = |file: PathBuf| text_of(&below(root.as_deref(), &file));
 
     let manager = if root.is_some() { Some(ServiceManager::Systemd) } else { ServiceManager::running() };
     let as_role = |role| Service { manager: manager.unwrap_or(ServiceManager::Systemd), role };
     let earlier_text = |role| read(as_role(role).file()).or_else(|| read(as_role(role).kept_file()));
     let stored = |role| read(as_role(role).environment_file()).unwrap_or_default();
-    let usual = usual_role(option("CORACLE_URL"), &stored(Role::Server), earlier_text(Role::Agent).is_some());
+    let of_server = as_role(Role::Server).manager.environment_format().variables(&stored(Role::Server)).collect();
+    let usual = usual_role(option("CORACLE_URL"), &of_server, earlier_text(Role::Agent).is_some());
     let (role, flags) = split_role(arguments, usual)?;
     let service = as_role(role);
     if root.is_none() {
@@ -85,6 +90,7 @@ pub fn run(archive_dir: &Path, arguments: &[String]) -> anyhow::Result<()> {
         Some(chosen) => std::path::absolute(chosen)?,
         None => BIN_DIRS[usize::from(root.is_none() && checks::is_read_only(BIN_DIRS[0].as_ref()))].into(),
     };
+    words::check_program(service.manager, &bin_dir)?;
     let keeps_flags = option("INSTALL_CORACLE_KEEP_FLAGS").is_none_or(|value| value != "0");
     // The download passes on K3S_KUBECONFIG_MODE under this name. k3s' agents ignore it too.
     let mode = option("INSTALL_CORACLE_KUBECONFIG_MODE").filter(|_| role == Role::Server);
@@ -97,14 +103,46 @@ pub fn run(archive_dir: &Path, arguments: &[String]) -> anyhow::Result<()> {
     let installed = Version::of(&below(root.as_deref(), &bin_dir.join("coracle"))).ok();
     let archive = Archive::open(archive_dir)?;
     checks::arguments(&archive, role, &flags)?;
-    Installation { variables, root, service, archive, bin_dir, installed }.carry_out(definition)
+    Installation { variables, root, service, archive, bin_dir, installed }.carry_out(definition, goes_on)
+}
+
+/// Names what this program closes in place of `replaced`, for an upgrade that `install.sh` does not begin.
+pub fn name_closed(replaced: &Path, future_config: Option<&Path>) {
+    if !closing::is_done_by(replaced) {
+        closing::warn_of_findings(&service_with(future_config));
+    }
+}
+
+fn service_with(config: Option<&Path>) -> anyhow::Result<ServiceInvocation> {
+    let mut invocation = unit::invocations(&files::local, ServiceInvocation::running)?.swap_remove(0);
+    invocation.environment.extend(config.map(|file| ("CORACLE_CONFIG_FILE".to_owned(), file.display().to_string())));
+    Ok(invocation)
+}
+
+/// The variables that an installation reads. To pass over one that is no text would change what the user has asked for.
+fn variables() -> anyhow::Result<BTreeMap<String, String>> {
+    let mut variables = BTreeMap::new();
+    for (name, value) in std::env::vars_os() {
+        let name = name.to_string_lossy().into_owned();
+        let is_ours = definition::is_for_service(&name) || name.starts_with("INSTALL_CORACLE_") || name == "DESTDIR";
+        ensure!(!is_ours || value.to_str().is_some(), "the value of {name} is not UTF-8");
+        variables.insert(name, value.to_string_lossy().into_owned());
+    }
+    Ok(variables)
+}
+
+/// A comment in another encoding must not cost the settings of a file.
+fn text_of(file: &Path) -> Option<String> {
+    fs::read(file).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// An upgrade keeps the role. A server knows its own URL; another one may be an agent's command on the wrong machine.
-fn usual_role(url: Option<&String>, variables_of_server: &str, is_agent: bool) -> Role {
-    let is_known =
-        |url: &String| variables_of_server.lines().any(|line| line.strip_prefix("CORACLE_URL=") == Some(url));
-    if is_agent || url.is_some_and(|url| !is_known(url)) { Role::Agent } else { Role::Server }
+fn usual_role(url: Option<&String>, variables_of_server: &BTreeMap<String, String>, is_agent: bool) -> Role {
+    if is_agent || (url.is_some() && url != variables_of_server.get("CORACLE_URL")) {
+        Role::Agent
+    } else {
+        Role::Server
+    }
 }
 
 fn split_role(arguments: &[String], usual: Role) -> anyhow::Result<(Role, &[String])> {
@@ -132,7 +170,7 @@ impl Installation {
         self.bin_dir.join("coracle")
     }
 
-    fn carry_out(&self, mut definition: ServiceDefinition) -> anyhow::Result<()> {
+    fn carry_out(&self, mut definition: ServiceDefinition, goes_on: &dyn Fn() -> bool) -> anyhow::Result<()> {
         self.check_version()?;
         if definition.has_earlier_flags {
             say("keeping the earlier flags; INSTALL_CORACLE_KEEP_FLAGS=0 forgets them");
@@ -152,6 +190,9 @@ impl Installation {
         future.check_age_of_machine(self, &bundled)?;
         future.check_place_of_bundle(self, &bundled)?;
         future.check_running_pods(self, &bundled)?;
+        if self.begins_to_close() && closing::warn_of_findings(&future.invocation) {
+            ensure!(goes_on(), "nothing is changed");
+        }
         packages::install_missing(self, &future, &bundled)?;
 
         self.mention_old_containerd(&future, &bundled);
@@ -164,6 +205,11 @@ impl Installation {
             warn(&format!("pods do not work here, as `coracle check-config` shows too: {problem}"));
         }
         Ok(())
+    }
+
+    fn begins_to_close(&self) -> bool {
+        let installed = self.program();
+        installed.exists() && !closing::is_done_by(&installed) && closing::is_done_by(&self.archive.program())
     }
 
     fn check_version(&self) -> anyhow::Result<()> {
@@ -247,7 +293,7 @@ impl Installation {
         Ok(match self.service.manager {
             ServiceManager::Systemd => {
                 let template = String::from_utf8(self.archive.read(self.service.unit())?)?;
-                let place = |bin_dir: &Path| manual::beside(bin_dir).display().to_string();
+                let place = |bin_dir: &Path| words::of_link(&manual::beside(bin_dir));
                 let template = template.replace(&place(BIN_DIRS[0].as_ref()), &place(&self.real_bin_dir()?));
                 definition.as_unit(&template, &self.program(), self.service.role)
             }
@@ -259,7 +305,7 @@ impl Installation {
         let mode = if self.service.manager == ServiceManager::Systemd { 0o644 } else { 0o755 };
         self.put(&self.service.file(), mode, self.service_text(definition)?.as_bytes())?;
 
-        let (file, variables) = (self.service.environment_file(), definition.environment_text());
+        let (file, variables) = (self.service.environment_file(), definition.environment_text(self.service.manager));
         if !variables.is_empty() || below(self.root.as_deref(), &file).exists() {
             self.put(&file, 0o600, variables.as_bytes())?;
         }
@@ -281,9 +327,10 @@ mod tests {
     #[test]
     fn a_url_makes_an_agent_unless_the_server_has_joined_with_it() {
         let url = Some("https://a:6443".to_owned());
-        assert_eq!(usual_role(None, "", false), Role::Server);
-        assert_eq!(usual_role(None, "", true), Role::Agent);
-        assert_eq!(usual_role(url.as_ref(), "CORACLE_URL=https://a:6443\n", false), Role::Server);
-        assert_eq!(usual_role(url.as_ref(), "CORACLE_URL=https://b:6443\n", false), Role::Agent);
+        let with_url = |url: &str| [("CORACLE_URL".to_owned(), url.to_owned())].into();
+        assert_eq!(usual_role(None, &BTreeMap::new(), false), Role::Server);
+        assert_eq!(usual_role(None, &BTreeMap::new(), true), Role::Agent);
+        assert_eq!(usual_role(url.as_ref(), &with_url("https://a:6443"), false), Role::Server);
+        assert_eq!(usual_role(url.as_ref(), &with_url("https://b:6443"), false), Role::Agent);
     }
 }

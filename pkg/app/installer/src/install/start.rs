@@ -9,7 +9,7 @@ use cni::program::answer;
 
 use super::archive::Version;
 use super::checks::FutureService;
-use super::{Installation, advice, say};
+use super::{Installation, advice, closing, say};
 use crate::service::{Role, Service, ServiceManager, systemctl};
 use crate::{NETWORK_MANAGER_FILE, UNMANAGED};
 
@@ -37,8 +37,9 @@ pub fn service(installation: &Installation, future: &FutureService) -> anyhow::R
     let path = installation.variables.get("PATH").map_or("", String::as_str);
     if installation.installed.is_none() && !std::env::split_paths(path).any(|listed| listed == installation.bin_dir) {
         say(&format!(
-            "the binaries are in {0}; add it to your PATH: export PATH=$PATH:{0}",
-            installation.bin_dir.display()
+            "the binaries are in {}; add it to your PATH: export PATH=$PATH:{}",
+            installation.bin_dir.display(),
+            shlex::try_quote(&installation.bin_dir.to_string_lossy())?
         ));
     }
     if installation.has_option("SKIP_START") {
@@ -91,7 +92,13 @@ fn goes_back_before(installation: &Installation, version: &str) -> bool {
 }
 
 /// The DNS server of 0.1.0 listens on another port than the rules name. Up to 0.3.0, nothing would admit new nodes to VXLAN.
+/// Up to 0.6.0, nothing would mark the packets for pods, or follow the isolation of pods on the bridge.
 fn remove_newer_rules(installation: &Installation) -> anyhow::Result<()> {
+    if cni::perimeter::is_in_force() && !closing::is_done_by(&installation.archive.program()) {
+        installation.service.stop()?;
+        cni::perimeter::remove()?;
+        answer("nft", &["delete", "table", "bridge", "coracle_policy"]);
+    }
     for (version, table) in [("0.2.0", "coracle_dns"), ("0.3.1", "coracle_overlay")] {
         if goes_back_before(installation, version) {
             // The newer Coracle would restore them.

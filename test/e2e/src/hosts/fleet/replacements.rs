@@ -1,26 +1,19 @@
 //! The file carries files, and machines that leave it lose no volume.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::ensure;
 
-use super::{SOCKETS, cluster, file_with, refused, write};
-use crate::host::{binary, work_dir};
+use super::{at_terminal, cluster, file_with, refused, write};
+use crate::host::work_dir;
 use crate::hosts::installing::pack;
 use crate::hosts::together::step;
 use crate::hosts::volumes::application::Application;
-use crate::hosts::{Host, explained, sshd, terminal};
+use crate::hosts::{Host, explained, sshd};
 
 const CLAIM: &str = "the volume of shop/data-db-0";
 const SETTINGS: &str = "  audit-policy-file: /etc/coracle/audit.yaml\n  audit-log-path: /run/audit.log\n";
 const FILES: &str = "files: {/etc/coracle/audit.yaml: audit.yaml, /etc/coracle/registries.yaml: registries.yaml}\n";
-
-fn at_terminal(line: &str, answers: &str, code: i32, parts: &[&str]) -> anyhow::Result<()> {
-    let mut script = Command::new("script");
-    script.current_dir(work_dir()).env("XDG_RUNTIME_DIR", SOCKETS);
-    terminal::converse(script, &format!("{} cluster {line}", binary().display()), answers, code, parts)
-}
 
 pub fn keep_data() -> anyhow::Result<()> {
     let hosts = vec![Host::start("server-1", 1)?, Host::start("agent-1", 11)?, Host::start("agent-3", 13)?];
