@@ -20,7 +20,13 @@ const QUESTION: &str =
 
 pub fn run(command: InstallerCommand) -> anyhow::Result<()> {
     match command {
-        InstallerCommand::Install { archive, arguments } => installer::install::run(&archive, &arguments),
+        InstallerCommand::Install { archive, arguments } => {
+            installer::install::run(&archive, &arguments, &|| question::allows("Go on with the upgrade?"))
+        }
+        InstallerCommand::NameClosed { replaced, future_config } => {
+            installer::install::name_closed(&replaced, future_config.as_deref());
+            Ok(())
+        }
         InstallerCommand::Killall { arguments } => {
             let scope = parse_killall(&arguments).unwrap_or_else(|error| error.exit());
             require_root("coracle-killall")?;
@@ -61,26 +67,39 @@ fn parse_uninstall(arguments: &[String]) -> Result<(Option<DataFate>, bool), cla
 }
 
 fn uninstall(bin_dir: &Path, arguments: &[String]) -> anyhow::Result<()> {
-    let (mut fate, is_dry) = parse_uninstall(arguments).unwrap_or_else(|error| error.exit());
+    let (given_fate, is_dry) = parse_uninstall(arguments).unwrap_or_else(|error| error.exit());
     require_root("coracle-uninstall")?;
     let directories = NodeDirectories::find()?;
     installer::uninstall::check_data_dir(&directories.data)?;
 
-    let mut has_data = name_data(&directories.data);
+    let has_data = name_data(&directories.data);
     if is_dry {
         return Ok(());
     }
-    while fate.is_none() && has_data && question::is_at_terminal() {
+    let fate = match given_fate {
+        Some(fate) => fate,
+        None if has_data => ask_for_fate(&directories.data)?,
+        None => DataFate::Delete,
+    };
+    installer::uninstall::run(&directories, fate, bin_dir)
+}
+
+fn ask_for_fate(data_dir: &Path) -> anyhow::Result<DataFate> {
+    ensure!(
+        question::is_at_terminal(),
+        "nothing is removed: give --purge to delete this data for good, or --keep-data to leave it here"
+    );
+
+    loop {
         match question::choose(QUESTION, &["move", "keep", "delete"]).context("nothing is removed")? {
-            "keep" => fate = Some(DataFate::Keep),
-            "delete" => fate = Some(DataFate::Delete),
-            _ => {
-                move_volumes()?;
-                has_data = name_data(&directories.data);
-            }
+            "keep" => return Ok(DataFate::Keep),
+            "delete" => return Ok(DataFate::Delete),
+            _ => move_volumes()?,
+        }
+        if !name_data(data_dir) {
+            return Ok(DataFate::Delete);
         }
     }
-    installer::uninstall::run(&directories, fate.unwrap_or(DataFate::Delete), bin_dir)
 }
 
 /// Returns whether there is any. What cannot be listed counts as data.

@@ -73,11 +73,16 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
             host.check_alive()?;
             host.run(&format!("rm {file}")).map(drop)
         })?;
+        step("without a terminal, uninstall needs a flag", || {
+            is_refused(&mut host.command(&uninstall), "give --purge to delete this data for good, or --keep-data")?;
+            host.check_alive()?;
+            host.run("test -d /var/lib/coracle/server/db").map(drop)
+        })?;
         step("uninstall leaves nothing of ours", || {
             let inside = "/var/lib/coracle/storage/volume/films";
             host.run(&format!("mkdir -p {inside} /run/films/kept"))?;
             host.run(&format!("mount --bind /run/films {inside}"))?;
-            host.run(&uninstall.display().to_string())?;
+            host.run(&format!("{} --purge", uninstall.display()))?;
             host.run(&format!("rmdir {inside}/kept")).context("the machine has lost files")?;
             host.run(&format!("umount {inside}"))?;
             host.run(&format!("rmdir {inside} /var/lib/coracle/storage/volume /var/lib/coracle/storage"))?;
@@ -336,7 +341,6 @@ pub(super) fn hide_programs(host: &Host, names: &str) -> anyhow::Result<Vec<Stri
     found.lines().map(|file| host.run(&format!("mount --bind /dev/null {file}")).map(|_| file.to_owned())).collect()
 }
 
-/// Nobody is at a terminal, so a removal would ask no question.
 fn refuses_unknown_arguments(host: &mut Host, programs: &Path) -> anyhow::Result<()> {
     for script in ["coracle-killall", "coracle-uninstall"] {
         for argument in ["--version", "--no-purge", "-n", "now"] {
@@ -372,7 +376,7 @@ fn traces(host: &Host) -> anyhow::Result<Vec<String>> {
     look("ip -o link", &|line| ["cni0", "coracle.1", "veth"].iter().any(|name| line.contains(name)))?;
     look("ip -o address show dev lo", &|line| line.contains("10.43."))?;
     look("ip route show", &|line| line.contains("proto 67") || line.contains("10.42."))?;
-    look("grep -H . /proc/sys/net/ipv4/conf/all/route_localnet", &|line| line.ends_with(":1"))?;
+    look("ip rule", &|line| line.contains("10.42."))?;
     look("nft list tables", &|line| line.contains("coracle"))?;
     look("ps -eo pid,args", &|line| {
         let ours = ["containerd-shim", "containerd --config", "/pause", "coracle server"];

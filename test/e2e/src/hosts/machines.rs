@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 
 use super::application::VIP;
 use super::joining::{refused, wait_members};
@@ -16,6 +16,7 @@ use crate::host::work_dir;
 use crate::kubectl::eventually;
 
 const MANIFEST: &str = "data/server/manifests/shop.yaml";
+const END_OF_INPUT: &str = "\x04";
 const CLAIM: &str = "the volume of shop/data-db-0";
 
 fn machines(names: [&str; 3]) -> anyhow::Result<Vec<Host>> {
@@ -82,7 +83,7 @@ pub fn join_again() -> anyhow::Result<()> {
             at_terminal(second, "coracle machine remove server-2", "y", 0, &["now leaves"])?;
             wait_members(first, 1)?;
             refused(first, "machine remove --yes server-1", &["the only server"])?;
-            second.run("coracle-uninstall").map(drop)
+            second.run("coracle-uninstall --purge").map(drop)
         })?;
         step("the machines of a used cluster join only by the command", || from_other_cluster(first, second, agent))?;
         step("one member of three joins again", || {
@@ -156,8 +157,15 @@ pub fn leave() -> anyhow::Result<()> {
             install(server, "server", None)?;
             app.expect("precious")
         })?;
-        step("a script uninstalls without a question", || {
-            ensure!(shell(server, "coracle-uninstall")?.contains(CLAIM), "it does not name the volume");
+        step("only a flag or an answer deletes the data", || {
+            let refusal = shell(server, "coracle-uninstall").err().context("it has not asked")?.to_string();
+            ensure!([CLAIM, "--purge", "--keep-data"].iter().all(|part| refusal.contains(part)), "{refusal}");
+            for answer in ["", END_OF_INPUT] {
+                at_terminal(server, "coracle-uninstall", answer, 1, &["nothing is removed"])?;
+            }
+            app.expect("precious")?;
+
+            ensure!(shell(server, "coracle-uninstall --purge")?.contains(CLAIM), "it does not name the volume");
             ensure!(server.run("ls -A /var/lib/coracle")?.is_empty(), "data is left");
             Ok(())
         })

@@ -12,6 +12,8 @@ use super::together::step;
 use super::{GATEWAY, Host};
 use crate::kubectl::eventually;
 
+/// No terminal is there for the question.
+const PURGE: (&str, &str) = ("coracle-uninstall", "coracle-uninstall --purge");
 const TUTORIAL: &str = "docs/tutorial.md";
 const BOTH_NOTES: &str = "Buy milk\nFix the server";
 
@@ -33,7 +35,7 @@ pub fn followed() -> anyhow::Result<()> {
         step("the machine returns", || reader.bring_back(hosts, home, other))?;
         step("back up", || reader.back_up(hosts))?;
         step("delete and restore the application", || reader.restore(&hosts[0]))?;
-        step("uninstall", || hosts.iter().try_for_each(|host| reader.follow(host, "Clean up", 0, &[]).map(drop)))?;
+        step("uninstall", || hosts.iter().try_for_each(|host| reader.follow(host, "Clean up", 0, &[PURGE]).map(drop)))?;
         reader.manual.finish(&[TUTORIAL])
     })
 }

@@ -14,6 +14,10 @@ use volume_plan::survey::path_of;
 
 use crate::output::printable;
 
+/// What Coracle itself writes directly into the data directory. Any other file there is somebody's data.
+const OWN_FILES: [&str; 6] =
+    ["agent.log", "server.log", "rejoin.json", "server-addresses", "started-with.json", "address-flags.json"];
+
 /// A description, and the place.
 type LocalItem = (String, PathBuf);
 
@@ -46,6 +50,10 @@ fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+fn is_vacant(path: &Path) -> io::Result<bool> {
+    Ok(!path.is_file() && entries(path)?.is_empty())
+}
+
 pub fn all(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
     let mut items = volumes(data_dir)?;
     let server = data_dir.join("server");
@@ -58,7 +66,7 @@ pub fn all(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let what = match &*name {
             "agent" | "server" | "settings-files" | "storage" | "lost+found" => continue,
-            _ if entries(&path)?.is_empty() => continue,
+            _ if OWN_FILES.contains(&&*name) || is_vacant(&path)? => continue,
             "snapshots" => "snapshots and local backups",
             _ if name.contains("-old-") => "the data from before a reset, restore or join",
             _ => "other files",
@@ -86,7 +94,7 @@ pub fn volumes(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
     for path in entries(&root)? {
         let is_known = [COPIES, SET_ASIDE, STAMPS].iter().any(|own| path.ends_with(own))
             || items.iter().any(|(_, known)| *known == path);
-        if !is_known && !entries(&path)?.is_empty() {
+        if !is_known && !is_vacant(&path)? {
             items.push(("a directory of volumes".to_owned(), path));
         }
     }
@@ -106,7 +114,14 @@ mod tests {
         };
         put("agent/kubelet");
         fs::create_dir_all(root.path().join("storage/pvc-2_shop_empty")).unwrap();
+        fs::write(root.path().join("rejoin.json"), "").unwrap();
         assert_eq!(all(root.path()).unwrap(), []);
+
+        for file in ["dump.sql", "storage/dump.sql"].map(|file| root.path().join(file)) {
+            fs::write(&file, "").unwrap();
+            assert_eq!(all(root.path()).unwrap()[0].1, file);
+            fs::remove_file(file).unwrap();
+        }
 
         let places = ["storage/pvc-1_shop_db", "storage/shop", "server/manifests", "server-old-1", "snapshots"];
         for place in places {

@@ -31,7 +31,7 @@ pub fn followed() -> anyhow::Result<()> {
         })?;
         step("remove the new agent", || {
             page.with("remove NODE", "remove agent-2").run(&hosts[0], "Remove a machine", 0)?;
-            page.run(&hosts[4], "Remove a machine", 1)?;
+            page.with("coracle-uninstall", "coracle-uninstall --purge").run(&hosts[4], "Remove a machine", 1)?;
             wait_nodes(&hosts[0].kubectl()?, hosts, 3)?;
             notes::until_served(&hosts[0])
         })?;
