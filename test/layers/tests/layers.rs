@@ -66,7 +66,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     ),
     (5, &["apiserver", "backup-coverage", "succession", "volume-relay"]),
     (6, &["availability", "health", "host", "import"]),
-    (6, &["pod-checks"]),
+    (6, &["host-firewall", "pod-checks"]),
     (7, &["config", "recovery"]),
     (8, &["agent", "dev-description"]),
     (9, &["dev-cluster", "installer", "server"]),

@@ -93,6 +93,7 @@ impl AddressedComponents {
             &self.node,
             &self.checked.cni,
             self.own_node.clone(),
+            self.nodes.clone(),
             &self.pod_network,
             &conditions,
             term,

@@ -7,11 +7,14 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use client::{Informers, Recorder, Subscription, WatchScope};
 use cni::BRIDGE;
+use cni::firewall::Port;
+use cni::perimeter::Entrances;
 use component_base::Shutdown;
 use component_base::clock::until_beat;
 use component_base::durable;
 use component_base::task::{spawn_blocking, supervise, supervise_to_end};
 use families::PerFamily;
+use host_firewall::ports::ThisNode;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use netlink::Event;
@@ -24,7 +27,7 @@ use crate::node::LocalNode;
 
 /// How long to wait for more changes of the machine after the first.
 const SETTLE: Duration = Duration::from_millis(300);
-/// The interval between two looks at what the kernel has no events for: most sysctls, and legacy iptables.
+/// The interval between two looks at the sysctls, most of which have no events.
 const HOST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sets the transport with which the node starts. The overlay changes it when the servers order that.
@@ -41,6 +44,7 @@ pub fn start_pods(
     node: &LocalNode,
     cni: &CniDirectories,
     informers: Informers,
+    services: Informers,
     configured: &watch::Sender<Option<cni::NodeNetworkOptions>>,
     conditions: &NodeConditionWriter,
     shutdown: &Shutdown,
@@ -48,12 +52,17 @@ pub fn start_pods(
     let options = &node.options;
     let agent_dir = node.data_dir.join("agent");
     let fault = conditions.follow_fault(failover::node_faults::POD_NETWORK_UNAVAILABLE);
+    let closed_ports = conditions.follow_fault(failover::node_faults::PUBLISHED_PORTS_CLOSED);
     if node.has_other_plugin() {
         cni::replace_loopback_link(&cni.bin);
         cni::replace_loopback_link(&agent_dir.join("cni/bin"));
         let removal = overlay::remove(agent_dir, node.network.cluster_cidr);
         shutdown.spawn(async {
-            if let Err(error) = removal.await {
+            let remove_all = async {
+                spawn_blocking(cni::perimeter::remove).await??;
+                anyhow::Ok(removal.await?)
+            };
+            if let Err(error) = remove_all.await {
                 tracing::warn!(%error, "cannot remove Coracle's pod network");
             }
         });
@@ -70,7 +79,10 @@ pub fn start_pods(
         }
         None => overlay::Uplink::Addresses(node.ips),
     };
+    let firewall = host_firewall(node, services, informers.clone(), closed_ports);
     let pod_network = PodNetwork {
+        routed_networks: options.routed_networks.clone(),
+        has_firewall_table: firewall.has_begun.subscribe(),
         node_name: node.name.clone(),
         bin_dir: cni.bin.clone(),
         conf_dir: cni.conf.clone(),
@@ -100,12 +112,35 @@ pub fn start_pods(
         transport: node.pod_transport.clone(),
         fault,
     };
-    let for_firewalls = pod_network.clone();
-    supervise("host firewalls", shutdown, move || for_firewalls.clone().follow_firewalls());
+    supervise("host firewalls", shutdown, move || host_firewall::run(firewall.clone()));
     supervise("pod network", shutdown, move || pod_network.clone().follow(informers.clone()));
     let stop = shutdown.clone();
     supervise_to_end("overlay", shutdown, move || overlay::run(config.clone(), stop.clone()));
     Ok(())
+}
+
+fn host_firewall(
+    node: &LocalNode,
+    services: Informers,
+    pods: Informers,
+    fault: watch::Sender<Option<String>>,
+) -> host_firewall::Config {
+    let of_dns = [Port::tcp(dns::PORT), Port::udp(dns::PORT)];
+    host_firewall::Config {
+        services,
+        pods,
+        node: ThisNode {
+            name: node.name.clone(),
+            addresses: node.ips.iter().chain(&node.options.node_external_ip).copied().collect(),
+            is_server: node.is_server,
+            cluster_cidr: node.network.cluster_cidr,
+        },
+        service_cidr: node.network.service_cidr,
+        own_ports: node.ports_for_pods.iter().copied().map(Port::tcp).chain(of_dns).collect(),
+        data_dir: node.data_dir.join("agent/cni"),
+        has_begun: watch::Sender::default(),
+        fault,
+    }
 }
 
 /// Configures the CNI plugin of this node.
@@ -120,6 +155,8 @@ struct PodNetwork {
     transport: watch::Receiver<Transport>,
     own_mtu: Option<u32>,
     uplink: overlay::Uplink,
+    routed_networks: Vec<IpNet>,
+    has_firewall_table: watch::Receiver<bool>,
     /// Receives the settings whenever the node has set up other ranges.
     configured: watch::Sender<Option<cni::NodeNetworkOptions>>,
 }
@@ -136,6 +173,8 @@ impl PodNetwork {
             Some(saved) => saved,
             None => other_cidrs(&mut changes, None).await?,
         };
+        // Without that table, the pod network would refuse the clients of node ports and load balancers.
+        self.has_firewall_table.clone().wait_for(|has_table| *has_table).await?;
         loop {
             cidrs = self.maintain(cidrs, &mut changes).await?;
         }
@@ -179,6 +218,7 @@ impl PodNetwork {
                         let earlier_mtu = options.mtu;
                         // While the uplink is away, its last MTU stays.
                         options.mtu = overlay::pod_mtu(&self.uplink, self.transport(), cidrs.families()).await.unwrap_or(options.mtu);
+                        options.entrances = self.entrances();
                         run_blocking(cni::repair_bridge, &options).await?;
                         // A pod that is starting now may still get the earlier MTU.
                         have_links_changed = options.mtu != earlier_mtu;
@@ -188,28 +228,6 @@ impl PodNetwork {
                     due = Instant::now() + until_beat(HOST_INTERVAL);
                 }
             }
-        }
-    }
-
-    /// Allows pods again when a firewall is enabled or reloaded. Its programs can be slow, so this is a task of its own.
-    async fn follow_firewalls(self) -> anyhow::Result<()> {
-        let rules = nft::RulesetWatch::open([])?;
-        let mut is_settled = true;
-        loop {
-            let has_changed = tokio::time::timeout(until_beat(HOST_INTERVAL), rules.foreign_change()).await.is_ok();
-            let cluster = self.cluster_cidr;
-            if is_settled && !has_changed {
-                if cluster.families().any(cni::firewall::is_legacy_in_use) {
-                    spawn_blocking(move || cni::firewall::open_legacy_iptables(&cluster)).await?;
-                }
-                continue;
-            }
-            tokio::time::sleep(SETTLE).await;
-            let started = Instant::now();
-            let data_dir = self.data_dir.clone();
-            is_settled = spawn_blocking(move || cni::firewall::accept_pods(&cluster, BRIDGE, &data_dir)).await?;
-            // Beside a program that changes its rules all the time, this loop mostly rests.
-            tokio::time::sleep((started.elapsed() * 10).min(HOST_INTERVAL)).await;
         }
     }
 
@@ -240,7 +258,12 @@ impl PodNetwork {
             service_cidr: Some(self.service_cidr),
             bridge: BRIDGE.into(),
             mtu,
+            entrances: self.entrances(),
         }
+    }
+
+    fn entrances(&self) -> Entrances {
+        Entrances { routed_networks: self.routed_networks.clone(), tunnels: overlay::tunnels(self.transport()) }
     }
 
     fn saved_cidrs_file(&self) -> PathBuf {

@@ -20,6 +20,8 @@ pub struct LocalNode {
     pub options: NodeOptions,
     /// The address of the kubelet's own API.
     pub bind_address: IpAddr,
+    /// The TCP ports of this process that pods may use, whatever the machine's firewall says.
+    pub ports_for_pods: Vec<u16>,
     /// Packaged components that are left out.
     pub disable: Vec<String>,
     /// Whether a server runs in the same process.

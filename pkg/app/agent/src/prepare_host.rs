@@ -19,6 +19,9 @@ pub fn prepare(node: &LocalNode) {
         flannel_backend: node.options.flannel_backend().to_owned(),
         disable: node.disable.clone(),
     };
+    if let Err(error) = cni::put_back_route_localnet(&node.options.run_dir) {
+        tracing::error!(%error, "other machines can reach this machine's 127.0.0.1 until that sysctl is 0");
+    }
     if let Err(error) = record_sysctls(node, &network) {
         tracing::warn!(%error, "cannot record the machine's sysctls, so coracle-killall may not put them back");
     }
@@ -35,11 +38,6 @@ pub fn prepare(node: &LocalNode) {
 fn record_sysctls(node: &LocalNode, network: &NetworkUse) -> anyhow::Result<()> {
     let run_dir = &node.options.run_dir;
     fs::create_dir_all(run_dir)?;
-    // A node that has run and lacks this file is from a release that recorded nothing.
-    let marker = node.data_dir.join("agent/records-sysctls");
-    if !node.is_disabled("proxy") {
-        proxy::RouteLocalnet::new(run_dir).record(node.data_dir.join("agent/kubelet").exists() && !marker.exists())?;
-    }
     let mut to_undo = Vec::new();
     for family in network.cluster_cidr.families() {
         if network.has_own_pod_network() {
@@ -57,10 +55,6 @@ fn record_sysctls(node: &LocalNode, network: &NetworkUse) -> anyhow::Result<()> 
             }
         }
         durable::write_private(&file, lines.as_bytes())?;
-    }
-    if !marker.exists() {
-        fs::create_dir_all(node.data_dir.join("agent"))?;
-        durable::write_private(&marker, b"")?;
     }
     Ok(())
 }

@@ -103,9 +103,8 @@ pub fn start_pod_checks(
 
 pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeConditionWriter, shutdown: &Shutdown) {
     let health = conditions.follow(proxy::CONDITION, node.is_disabled("proxy"));
-    let route_localnet = proxy::RouteLocalnet::new(&node.options.run_dir);
     if node.is_disabled("proxy") {
-        shutdown.spawn(proxy::remove_rules(route_localnet));
+        shutdown.spawn(proxy::remove_rules());
         return;
     }
     if node.is_server {
@@ -117,8 +116,10 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeCond
         ));
     }
 
+    let clients =
+        proxy::ClusterIpClients { bridge: cni::BRIDGE, routed_networks: node.options.routed_networks.clone() };
     let config = proxy::Config {
-        route_localnet,
+        cluster_ip_clients: (!node.has_other_plugin()).then_some(clients),
         api_endpoints: node.api_endpoints.subscribe(),
         informers,
         peers: node.peers.clone(),

@@ -182,7 +182,7 @@ fn closed_chain(obstacle: &cni::firewall::FirewallObstacle) -> HostCheckResult {
     }
 }
 
-const OPENED_BY_NODE: &str = "a running node allows the pod range there; for several machines, open TCP 6443, 2380 and 10250 and UDP 8472 (51820 with WireGuard) yourself";
+const OPENED_BY_NODE: &str = "a running node opens it for pods, but not for clients; for several machines, open TCP 6443, 2380 and 10250 and UDP 8472 (51820 with WireGuard) yourself";
 /// Programs that manage a firewall, and the argument that shows its state.
 const FIREWALLS: &[(&str, &str)] = &[("firewall-cmd", "--state"), ("ufw", "status")];
 

@@ -88,6 +88,7 @@ fn try_with(options: &ContainerdOptions, scratch: &Path) -> anyhow::Result<()> {
         service_cidr: None,
         bridge: cni::BRIDGE.to_owned(),
         mtu: None,
+        entrances: Default::default(),
     })?;
 
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {

@@ -71,6 +71,11 @@ pub struct NodeOptions {
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(576..=65535))]
     #[arg(add = CLUSTER_LOOPS.spreading())]
     pub pod_mtu: Option<u32>,
+    /// Addresses or CIDRs of further networks, such as a VPN, that may reach pods and cluster IPs through a node. Agents add
+    /// the servers' list to their own at their next start
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = crate::trusted_proxies::parse_range)]
+    #[arg(add = CLUSTER.for_agents())]
+    pub routed_networks: Vec<ipnet::IpNet>,
     /// UDP port of this node with --flannel-backend=wireguard-native
     #[arg(long, value_name = "PORT", default_value_t = 51820, value_parser = clap::value_parser!(u16).range(1..))]
     #[arg(add = MACHINE)]
@@ -86,6 +91,10 @@ pub struct NodeOptions {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     #[arg(add = MACHINE)]
     pub shutdown_grace_period_critical_pods: Duration,
+    /// Let an agent's pods start after a boot without a server: it keeps their Secrets and tokens, encrypted with a key on
+    /// the same disk [default: only servers keep them, with the store's key]
+    #[arg(long, add = MACHINE)]
+    pub offline_secrets: bool,
     /// Directory for sockets and other files that do not outlive a reboot
     #[arg(long, value_name = "DIR", default_value = "/run/coracle", add = MACHINE)]
     pub run_dir: PathBuf,

@@ -41,6 +41,6 @@ impl TrustedProxyOptions {
     }
 }
 
-fn parse_range(text: &str) -> Result<IpNet, &'static str> {
+pub(crate) fn parse_range(text: &str) -> Result<IpNet, &'static str> {
     gateway::parse_range(text.trim()).ok_or("not an address or a CIDR such as 192.0.2.0/28")
 }

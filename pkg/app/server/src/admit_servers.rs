@@ -69,6 +69,7 @@ impl JoinApi {
             flannel_backend: options.node.flannel_backend().to_owned(),
             disabled: options.disable_on_agents.clone(),
             embedded_registry: options.node.images.embedded_registry,
+            routed_networks: options.node.routed_networks.clone(),
             client_ca: String::new(),
             server_ca: String::new(),
             admin_epoch: String::new(),

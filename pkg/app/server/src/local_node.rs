@@ -40,6 +40,7 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
         network: options.network.clone(),
         options: options.node.clone(),
         bind_address: options.api.bind_address,
+        ports_for_pods: options.tcp_ports().filter(|port| *port != options.member.peer_port).collect(),
         disable: options.disable.clone(),
         is_server: true,
         is_backend_fixed: false,

@@ -43,6 +43,7 @@ pub const UPSTREAM_DNS_UNAVAILABLE: &str = "UpstreamDNSUnavailable";
 pub const SERVICE_PROXY_UNAVAILABLE: &str = "ServiceProxyUnavailable";
 pub const KUBELET_UNREACHABLE: &str = "KubeletUnreachable";
 pub const INGRESS_NOT_FORWARDED: &str = "IngressNotForwarded";
+pub const PUBLISHED_PORTS_CLOSED: &str = "PublishedPortsClosed";
 pub const DUPLICATE_MACHINE: &str = "DuplicateMachine";
 pub const RUNTIME_UNRESPONSIVE: &str = "RuntimeUnresponsive";
 pub const DISK_UNWRITABLE: &str = "DiskUnwritable";
@@ -140,6 +141,7 @@ pub const ALL: &[NodeFault] = &[
         NewPods::Unaffected,
         "Let NAME reach ports 80 and 443 of the servers. `nft list ruleset` on each machine shows its rules.",
     ),
+    network(PUBLISHED_PORTS_CLOSED, NewPods::Unaffected, CHECK_CONFIG),
     machine(
         DUPLICATE_MACHINE,
         NewPods::Unaffected,

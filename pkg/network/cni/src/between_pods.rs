@@ -2,10 +2,12 @@
 //!
 //! As with flannel, a pod has the node's whole range on its link, and so sends straight to its neighbours. Bridged packets
 //! would bypass network policies and the translation of Services, unless the kernel has `br_netfilter` on. So a rule
-//! addresses them to the bridge itself. On a kernel without such rules, routes in each pod have the same effect.
+//! addresses them to the bridge itself. On a kernel without such rules, routes in each pod have the same effect,
+//! and the bridge passes nothing between pods.
 
 use std::sync::Once;
 
+use ::nft::POD_GROUP_BYTE;
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use netlink::{Link, Mac};
@@ -14,8 +16,6 @@ use crate::nft;
 
 /// Family and name of the table.
 pub const TABLE: &str = "bridge coracle_cni";
-/// The group of the node's ends of the pods' interfaces. It tells them from the ports of other bridges.
-pub const PORT_GROUP: u32 = 67;
 
 /// Recreates the table.
 pub fn apply(bridge: &Link, ranges: &PerFamily<IpNet>) {
@@ -41,8 +41,8 @@ fn script(bridge: Mac, ranges: &PerFamily<IpNet>) -> String {
             Family::V6 => "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }".to_owned(),
         };
         format!(
-            "        iifgroup {PORT_GROUP} {exception} accept
-        iifgroup {PORT_GROUP} {ip} daddr {range} meta pkttype set host ether daddr set {bridge}\n"
+            "        iifgroup & 0xff == {POD_GROUP_BYTE} {exception} accept
+        iifgroup & 0xff == {POD_GROUP_BYTE} {ip} daddr {range} meta pkttype set host ether daddr set {bridge}\n"
         )
     };
     let rules: String = ranges.iter().map(rule).collect();

@@ -15,8 +15,9 @@ use serde_json::json;
 use crate::install::{PLUGIN, install_plugins};
 use crate::ipam::Ipam;
 use crate::mtu::{PodPort, resize_pods};
+use crate::perimeter::{self, Entrances};
 use crate::pool::AddressPool;
-use crate::{Error, between_pods, bridge, firewall, flows, hostports, plugin, probe, ruleset, sysctl};
+use crate::{Error, between_pods, bridge, flows, hostports, plugin, probe, ruleset, sysctl};
 
 /// The name of our configuration file in the runtime's directory.
 pub const CONFLIST: &str = "10-coracle.conflist";
@@ -42,6 +43,7 @@ pub struct NodeNetworkOptions {
     pub bridge: String,
     /// The MTU of pods: that of the link to other nodes, minus the overhead of an overlay.
     pub mtu: Option<u32>,
+    pub entrances: Entrances,
 }
 
 /// Sets up the node's network. The runtime's configuration is written last, because it makes the runtime report the
@@ -49,12 +51,10 @@ pub struct NodeNetworkOptions {
 pub fn configure(options: &NodeNetworkOptions) -> Result<(), Error> {
     let pool = AddressPool::new(&options.pod_cidrs)?;
     let tables = tables(options)?;
-    set_up_bridge(options, pool)?;
+    set_up_network(options, pool)?;
     release_leaks(options, pool)?;
     hostports::restore(&options.data_dir, &tables)?;
-    set_sysctls(options)?;
     flows::forget_unmasqueraded(&options.pod_cidrs, &options.cluster_cidr);
-    firewall::accept_pods(&options.cluster_cidr, &options.bridge, &options.data_dir);
     warn_of_others(&options.conf_dir);
     let plugins = install_plugins(&options.bin_dir)?;
     write_conflist(options)?;
@@ -70,9 +70,9 @@ pub fn configure_for_trial(options: &NodeNetworkOptions) -> Result<(), Error> {
 }
 
 /// Restores the bridge with its addresses, routes and ports, and gives all pods the present MTU. Of the rules, it
-/// writes only those that name the bridge's hardware address.
+/// leaves only those for host ports and masquerading as they are.
 pub fn repair_bridge(options: &NodeNetworkOptions) -> Result<(), Error> {
-    set_up_bridge(options, AddressPool::new(&options.pod_cidrs)?)?;
+    set_up_network(options, AddressPool::new(&options.pod_cidrs)?)?;
     write_conflist(options)
 }
 
@@ -96,16 +96,20 @@ pub fn set_sysctls(options: &NodeNetworkOptions) -> Result<(), Error> {
         return Ok(());
     }
     let name = &options.bridge;
+    // Version 0.6.0 turned this on. In a container, the setting may be read-only.
+    let _ = sysctl::set(&format!("net/ipv4/conf/{name}/route_localnet"), "0");
     // The node deliberately routes between its pods; redirects would tell them not to use it.
-    sysctl::set(&format!("net/ipv4/conf/{name}/send_redirects"), "0")?;
-    // Host ports forward connections on 127.0.0.1 to pods; the guard keeps pods from using that path.
-    let is_guarded = nft::has_rules(ruleset::GUARD) == Some(true);
-    let set = sysctl::set(&format!("net/ipv4/conf/{name}/route_localnet"), if is_guarded { "1" } else { "0" });
-    // In a container, the setting may be on and read-only. That must not hold back the guard.
-    if is_guarded { set } else { Ok(()) }
+    sysctl::set(&format!("net/ipv4/conf/{name}/send_redirects"), "0")
 }
 
-fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), Error> {
+/// The ranges are closed before the machine begins to forward packets.
+fn set_up_network(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), Error> {
+    perimeter::apply(options)?;
+    let bridge = set_up_bridge(options, pool)?;
+    perimeter::divert_unmarked(options, bridge.index)
+}
+
+fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<Link, Error> {
     let ipv6 = pool.ranges().get(Family::V6).is_some();
     if let Some(mtu) = options.mtu.filter(|mtu| ipv6 && *mtu < IPV6_MTU) {
         return Err(Error::Config(format!(
@@ -127,13 +131,13 @@ fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), 
         resize_pods(&mut ports, mtu)?;
     }
 
-    let ports = Vec::from_iter(ports.into_iter().map(|port| port.link));
     // The bridge would silently drop packets that are too large for one of its pods.
-    let mtu =
-        options.mtu.map(|mtu| ports.iter().map(|port| port.mtu).filter(|mtu| *mtu >= IPV6_MTU).fold(mtu, u32::min));
-    Ok(netlink::block_on(async |netlink| {
+    let mtu = options
+        .mtu
+        .map(|mtu| ports.iter().map(|port| port.link.mtu).filter(|mtu| *mtu >= IPV6_MTU).fold(mtu, u32::min));
+    netlink::block_on(async |netlink| {
         for port in &ports {
-            match restore_port(netlink, port, &bridge).await {
+            match restore_port(netlink, port, &bridge, gateways.primary().family()).await {
                 Err(error) if error.code() == netlink::Error::NO_DEVICE => {}
                 restored => restored?,
             }
@@ -150,16 +154,18 @@ fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), 
             }
         }
         Ok(())
-    })?)
+    })?;
+    Ok(bridge)
 }
 
-/// The pods of earlier versions have no group.
-async fn restore_port(netlink: &Netlink, port: &Link, bridge: &Link) -> Result<(), netlink::Error> {
-    if port.group != between_pods::PORT_GROUP {
-        netlink.set_group(port.index, between_pods::PORT_GROUP).await?;
+async fn restore_port(netlink: &Netlink, port: &PodPort, bridge: &Link, primary: Family) -> Result<(), netlink::Error> {
+    let PodPort { link, addresses } = port;
+    let group = addresses.iter().find(|address| primary.includes(**address)).copied().map(nft::pod_group);
+    if let Some(group) = group.filter(|group| *group != link.group) {
+        netlink.set_group(link.index, group).await?;
     }
-    if port.controller.is_none() {
-        netlink.attach(port.index, bridge.index).await?;
+    if link.controller.is_none() {
+        netlink.attach(link.index, bridge.index).await?;
     }
     Ok(())
 }
@@ -181,7 +187,8 @@ fn tables(options: &NodeNetworkOptions) -> Result<String, Error> {
         Some(cluster) => Ok(ruleset::script(&options.bridge, *pods, *cluster)),
         None => Err(Error::Config(format!("the node's pod range {pods} is in none of the cluster's"))),
     };
-    options.pod_cidrs.iter().map(table).collect()
+    let for_loopback = options.pod_cidrs.get(Family::V4).map(|_| Ok(ruleset::for_loopback()));
+    options.pod_cidrs.iter().map(table).chain(for_loopback).collect()
 }
 
 /// The runtime uses the first configuration by name, which may be a foreign one if the directory is shared.
@@ -338,6 +345,7 @@ mod tests {
             service_cidr: None,
             bridge: "cni0".into(),
             mtu: Some(1400),
+            entrances: Entrances::default(),
         };
         let istio = json!({"type": "istio-cni", "log_level": "info"});
         fs::write(&file, json!({"plugins": [{"type": PLUGIN, "mtu": 1450}, istio]}).to_string()).expect("written");

@@ -24,6 +24,7 @@ pub mod ipam;
 mod mtu;
 mod netns;
 mod nft;
+pub mod perimeter;
 pub mod plugin;
 mod pod_link;
 pub mod pool;
@@ -46,7 +47,7 @@ pub use host::{
 };
 pub use install::{PLUGIN, replace_loopback_link};
 pub use ruleset::watched_rules;
-pub use sysctl::undo_list;
+pub use sysctl::{put_back_route_localnet, undo_list};
 
 /// The name of the bridge on nodes.
 pub const BRIDGE: &str = "cni0";

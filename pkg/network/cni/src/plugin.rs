@@ -61,16 +61,20 @@ fn attach(
     let host = host_interface(&request.container_id, &request.interface);
     let mac = Mac::of(*addresses.primary());
     let bridge = bridge::ensure(&config.bridge, gateways, config.mtu)?;
+    let is_link_routed = between_pods::is_in_force();
     let port = netlink::block_on(async |netlink| {
         // An interrupted attempt may have left its interface.
         netlink.delete(&host).await?;
         let port = netlink.add_veth(&host, &request.interface, mac, namespace.as_raw_fd(), config.mtu).await?;
-        netlink.set_group(port.index, between_pods::PORT_GROUP).await?;
+        netlink.set_group(port.index, nft::pod_group(*addresses.primary())).await?;
         netlink.attach(port.index, bridge.index).await?;
+        if !is_link_routed {
+            netlink.isolate(port.index).await?;
+        }
         Ok(port)
     })?;
     bandwidth::limit(config, &port)?;
-    let inside = pod_link::plan(&addresses, gateways, config.cluster_cidr.as_ref(), between_pods::is_in_force());
+    let inside = pod_link::plan(&addresses, gateways, config.cluster_cidr.as_ref(), is_link_routed);
     netns::enter(path, || pod_link::set_up(&request.interface, &inside))?;
     hostports::add(
         config.data_dir()?,

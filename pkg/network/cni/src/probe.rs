@@ -11,11 +11,10 @@ use families::PerFamily;
 use ipnet::IpNet;
 use netlink::{Link, Mac, Netlink};
 
-use crate::between_pods::{self, PORT_GROUP};
 use crate::ipam::{Ipam, PROBE_ID};
 use crate::plugin::host_interface;
 use crate::pool::AddressPool;
-use crate::{Error, netns, pod_link};
+use crate::{Error, between_pods, netns, pod_link};
 
 /// The names of the interfaces inside the two probes.
 const INTERFACES: [&str; 2] = ["client", "server"];
@@ -47,7 +46,7 @@ impl NetworkProbe {
             let bridge = netlink.require(bridge).await?;
             let port =
                 netlink.add_veth(&host, interface, Mac::of(address), namespace.as_raw_fd(), Some(bridge.mtu)).await?;
-            netlink.set_group(port.index, PORT_GROUP).await?;
+            netlink.set_group(port.index, nft::pod_group(address)).await?;
             netlink.attach(port.index, bridge.index).await
         })?;
 
@@ -72,7 +71,7 @@ pub async fn reconnect_pods(bridge: &str) -> Result<bool, Error> {
     let netlink = Netlink::open()?;
     let bridge = netlink.require(bridge).await?;
     let mut ports = netlink.links().await?;
-    ports.retain(|link| link.group == PORT_GROUP && link.name.starts_with("veth"));
+    ports.retain(|link| nft::is_pod_group(link.group) && link.name.starts_with("veth"));
 
     for port in &ports {
         if !port.up || port.controller.is_none() {

@@ -3,20 +3,15 @@
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 
-use crate::between_pods;
+use crate::{between_pods, perimeter};
 
 /// The table's name in both families.
 pub const TABLE: &str = "coracle_cni";
-/// The chain that `route_localnet` of the bridge depends on.
-pub const GUARD: &str = "ip coracle_cni guard-loopback";
 
 /// The places whose rules go when somebody removes or empties a table, for [`nft::RulesetWatch`]. Ask after
 /// [`crate::configure`]: some kernels have no table for bridges.
 pub fn watched_rules(families: impl Iterator<Item = Family>) -> Vec<String> {
-    let of_family = |family| match family {
-        Family::V4 => vec![GUARD.to_owned(), format!("ip {TABLE} postrouting")],
-        Family::V6 => vec![format!("ip6 {TABLE} postrouting")],
-    };
+    let of_family = |family| [format!("{} {TABLE} postrouting", nft::prefix(family)), perimeter::table(family)];
     families.flat_map(of_family).chain(between_pods::is_in_force().then(|| between_pods::TABLE.to_owned())).collect()
 }
 
@@ -29,7 +24,7 @@ pub fn script(bridge: &str, pods: IpNet, cluster: IpNet) -> String {
     let ip = nft::prefix(pods.family());
     let address = nft::address_type(pods.family());
     let (multicast, guard) = match pods.family() {
-        Family::V4 => ("224.0.0.0/4", nft::LOOPBACK_GUARD.to_owned()),
+        Family::V4 => ("224.0.0.0/4", String::new()),
         Family::V6 => ("ff00::/8", guard_routes(bridge)),
     };
     let (from_loopback, not_loopback) = match pods.family() {
@@ -67,6 +62,24 @@ table {ip} {TABLE} {{
     )
 }
 
+/// The script that lets the machine itself reach host ports at 127.0.0.1. It adds to the table for IPv4.
+pub fn for_loopback() -> String {
+    let hide = nft::loopback::CHAIN;
+    let own = format!(
+        "    chain loopback-to-hostports {{
+        jump {hide}
+        jump hostports
+        ip saddr set ct original ip saddr
+    }}
+    chain loopback-output {{
+        type nat hook output priority -96; policy accept;
+        ip saddr 127.0.0.0/8 fib daddr type local meta l4proto {{ tcp, udp, sctp }} jump loopback-to-hostports
+    }}
+"
+    );
+    nft::loopback::script(&format!("ip {TABLE}"), &own)
+}
+
 /// Keeps the machine from telling pods the direct path to each other, which would bypass the translation of Services.
 /// For IPv4, `send_redirects` does that; IPv6 has no such setting.
 fn guard_routes(bridge: &str) -> String {
@@ -90,11 +103,6 @@ table ip coracle_cni {
     map hostports { type inet_proto . inet_service : ipv4_addr . inet_service; }
     map hostports_of_address { type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service; }
     set hairpin { type ipv4_addr . ipv4_addr; }
-    chain guard-loopback {
-        type filter hook prerouting priority raw; policy accept;
-        iifname != "lo" ip daddr 127.0.0.0/8 drop
-        iifname != "lo" ip saddr 127.0.0.0/8 drop
-    }
     chain hostports {
         dnat ip to ip daddr . meta l4proto . th dport map @hostports_of_address
         dnat ip to meta l4proto . th dport map @hostports

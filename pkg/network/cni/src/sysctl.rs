@@ -80,6 +80,22 @@ pub fn undo_list(family: Family) -> Vec<(String, String)> {
     }
 }
 
+/// Turns `route_localnet` off if version 0.6.0 has turned it on. Call this before that version's rules go, which guard the
+/// machine's 127.0.0.1 against its neighbours. That version has recorded the machine's own value in `run_dir`.
+pub fn put_back_route_localnet(run_dir: &Path) -> Result<(), Error> {
+    let record = run_dir.join("route_localnet");
+    let was_off = match fs::read_to_string(&record) {
+        Ok(own_value) => own_value.trim() == "0",
+        Err(_) => nft::has_rules("ip coracle_proxy guard-loopback") == Some(true),
+    };
+    if was_off {
+        set("net/ipv4/conf/all/route_localnet", "0")?;
+    }
+    // Usually there is none.
+    let _ = fs::remove_file(record);
+    Ok(())
+}
+
 /// Prepares the bridge of the pods for IPv6. Its addresses work at once, also the link-local one, by which it looks for
 /// pods; and a pod cannot pose as the machine's router.
 pub fn prepare_bridge(name: &str) -> Result<(), Error> {

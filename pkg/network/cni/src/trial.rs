@@ -9,7 +9,7 @@ use ::nft::conntrack::{self, ConntrackScope};
 use ipnet::IpNet;
 use netlink::{Mac, Vxlan};
 
-use crate::{Error, netns, nft, ruleset};
+use crate::{Error, netns, nft, perimeter, ruleset};
 
 /// Something that a node's network uses.
 #[derive(Clone, Debug)]
@@ -29,7 +29,10 @@ pub enum KernelFeature {
 impl KernelFeature {
     /// The plugin's own rules.
     pub fn pod_rules(cluster: IpNet) -> Self {
-        Self::Rules(ruleset::script("bridge", cluster, cluster))
+        Self::Rules(
+            ruleset::script("bridge", cluster, cluster)
+                + &perimeter::script("bridge", cluster, None, &Default::default()),
+        )
     }
 
     fn attempt(&self) -> Result<(), Error> {

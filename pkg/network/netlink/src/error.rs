@@ -21,6 +21,12 @@ impl Error {
         }
     }
 
+    /// Whether the kernel lacks the feature, or lacks it for this address family.
+    pub fn is_unsupported(&self) -> bool {
+        const NO_FAMILY: i32 = 97;
+        [Self::NOT_SUPPORTED, NO_FAMILY].contains(&self.code())
+    }
+
     /// The interface, route or entry already exists.
     pub const EXISTS: i32 = 17;
     /// No such route or neighbour.

@@ -11,6 +11,7 @@ pub mod link;
 mod mac;
 pub mod neighbour;
 pub mod route;
+pub mod rule;
 mod shaping;
 mod watch;
 

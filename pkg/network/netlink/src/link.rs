@@ -192,6 +192,12 @@ impl Netlink {
         self.handle.link().set_port(hairpin).execute().await.map_err(failed())
     }
 
+    /// Keeps the bridge from passing frames between this port and other isolated ones.
+    pub async fn isolate(&self, port: u32) -> Result<(), Error> {
+        let isolated = LinkBridgePort::new(port).isolated(true).build();
+        self.handle.link().set_port(isolated).execute().await.map_err(Error::refused("isolating a port of the bridge"))
+    }
+
     pub async fn set_up(&self, index: u32) -> Result<(), Error> {
         let set = LinkUnspec::new_with_index(index).up().build();
         self.handle.link().set(set).execute().await.map_err(Error::refused("bringing an interface up"))

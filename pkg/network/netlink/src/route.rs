@@ -165,7 +165,7 @@ fn direct(range: IpNet, link: u32) -> RouteMessage {
     message
 }
 
-fn through(gateway: IpAddr, range: IpNet, link: u32) -> RouteMessage {
+pub(crate) fn through(gateway: IpAddr, range: IpNet, link: u32) -> RouteMessage {
     let mut message = to(range);
     message.attributes.extend([RouteAttribute::Gateway(gateway.into()), RouteAttribute::Oif(link)]);
     message

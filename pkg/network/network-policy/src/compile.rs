@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use families::Family;
 use ipnet::IpNet;
 
+use crate::broadcasts::IsolatedPods;
 use crate::cluster_policy::{Action, ClusterPolicy, Tier};
 use crate::policy::{Direction, Peer, PeerPods, Policy, Port, Rule};
 use crate::types::Protocol;
@@ -82,6 +83,7 @@ pub struct Compiler {
 pub struct CompiledRuleset {
     pub contents: Contents,
     pub members: BTreeMap<String, SetMembers>,
+    pub isolated: IsolatedPods,
 }
 
 impl Compiler {
@@ -124,10 +126,11 @@ impl Compiler {
             return;
         }
         let address = pod.address;
-        let (map, prefix) = match direction {
-            Direction::Ingress => ("to-pods", "to"),
-            Direction::Egress => ("from-pods", "from"),
+        let (map, prefix, isolated) = match direction {
+            Direction::Ingress => ("to-pods", "to", &mut compiled.isolated.ingress),
+            Direction::Egress => ("from-pods", "from", &mut compiled.isolated.egress),
         };
+        isolated.insert(address);
         let chain = format!("{prefix}-{address}").replace(':', "_");
         compiled.contents.insert(map.to_owned(), address.to_string(), format!("goto {chain}"));
         compiled.contents.insert("itself".to_owned(), format!("{address} . {address}"), String::new());

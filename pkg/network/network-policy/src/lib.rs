@@ -9,6 +9,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod broadcasts;
 mod cluster_policy;
 mod compile;
 mod follow;
@@ -66,4 +67,5 @@ pub async fn remove_rules() {
     for family in Family::BOTH {
         nft::remove(&table::name(family)).await;
     }
+    nft::remove(broadcasts::TABLE).await;
 }

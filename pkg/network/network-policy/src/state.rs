@@ -11,6 +11,7 @@ use component_helpers::ingress_classes::AbsentController;
 use component_helpers::namespaces::Namespace;
 use families::Family;
 
+use crate::broadcasts::IsolatedPods;
 use crate::cluster_policy::ClusterPolicy;
 use crate::objects::{ClusterObjects, PodEntry};
 use crate::policy::Policy;
@@ -189,6 +190,11 @@ impl EnforcerState {
 
     pub fn has_policies(&self) -> bool {
         !self.objects.policies.is_empty() || !self.objects.cluster_policies.is_empty()
+    }
+
+    /// The pods that the last script has isolated, by their addresses of the first family.
+    pub fn isolated(&self) -> Option<&IsolatedPods> {
+        self.tables.first().map(NftTable::isolated)
     }
 
     /// Forgets the state of the kernel, so that the next script recreates the tables.

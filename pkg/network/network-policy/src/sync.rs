@@ -11,6 +11,7 @@ use families::Family;
 use nft::Error;
 use tokio::time::Instant;
 
+use crate::broadcasts::{self, IsolatedPods};
 use crate::cluster_policy::{ClusterNetworkPolicy, ClusterPolicy};
 use crate::follow::{ClusterPolicies, FollowedInformer, PeerWatches, WatchEvent};
 use crate::policy::Policy;
@@ -38,7 +39,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let mut cluster_policies = ClusterPolicies::new(&config.informers);
     let mut peers: Option<PeerWatches> = None;
     let mut enforcer = Enforcer::new(&config);
-    let tables = nft::RulesetWatch::open(config.families.iter().copied().map(table::name))?;
+    let mut tables = nft::RulesetWatch::open(enforcer.tables(&config))?;
     enforcer.has_earlier_rules = !tables.is_missing();
     let mut patience = Instant::now() + PATIENCE;
     let mut due = Some(patience);
@@ -53,6 +54,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             () = tables.removed() => {
                 enforcer.has_earlier_rules = false;
                 enforcer.state.forget_applied();
+                enforcer.on_bridge = None;
             }
             () = config.gate.changed() => {
                 enforcer.announce();
@@ -71,6 +73,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
                     true => enforcer.apply().await,
                     false => (!knowledge.is_late).then_some(patience),
                 };
+                tables.set_places(enforcer.tables(&config));
                 let next_save = enforcer.save(&policies, peers.as_ref()).await;
                 due = next_attempt.into_iter().chain(next_save).min();
                 continue;
@@ -103,6 +106,8 @@ struct Enforcer {
     has_policies: bool,
     /// Whether the kernel still has the rules of an earlier run.
     has_earlier_rules: bool,
+    /// The pods in the table for the bridge, if the kernel has that.
+    on_bridge: Option<IsolatedPods>,
     /// Pods from the file. Those that the API server does not list are gone.
     restored: BTreeSet<String>,
     file: PolicyFile,
@@ -135,6 +140,7 @@ impl Enforcer {
             cluster_policies: Vec::new(),
             has_policies: false,
             has_earlier_rules: false,
+            on_bridge: None,
             restored,
             file,
             must_save: false,
@@ -258,10 +264,36 @@ impl Enforcer {
             self.state.forget_applied();
             return Some(Instant::now() + RETRY);
         }
+        self.filter_bridge().await;
         self.fault.send_if_modified(|cause| cause.take().is_some());
         self.has_earlier_rules = false;
         self.gate.set_in_force(self.version);
         None
+    }
+
+    /// A kernel may have no rules for bridges. The plugin then lets nothing cross the bridge, so a failure stops no pod.
+    async fn filter_bridge(&mut self) {
+        let Some(isolated) = self.state.isolated().filter(|isolated| self.on_bridge.as_ref() != Some(isolated)) else {
+            return;
+        };
+        if let Err(error) = nft::apply(&isolated.script()).await
+            && client::should_log("broadcasts to isolated pods")
+        {
+            tracing::warn!(%error, "cannot write the rules that keep broadcasts from isolated pods");
+        }
+        self.on_bridge = Some(isolated.clone());
+    }
+
+    /// The tables that must have rules.
+    fn tables(&self, config: &Config) -> Vec<String> {
+        let of_bridge = self.on_bridge.is_some() && nft::has_rules(broadcasts::TABLE) == Some(true);
+        config
+            .families
+            .iter()
+            .copied()
+            .map(table::name)
+            .chain(of_bridge.then(|| broadcasts::TABLE.to_owned()))
+            .collect()
     }
 
     /// Saves the policies and their peers, at most every few seconds. Returns the time of the next attempt if something is

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use families::Family;
 
+use crate::broadcasts::IsolatedPods;
 use crate::compile::{CompiledRuleset, Compiler, Contents};
 use crate::objects::ClusterObjects;
 
@@ -45,6 +46,11 @@ impl NftTable {
             must_compile: true,
             changed: HashSet::new(),
         }
+    }
+
+    /// The pods that the last script has isolated.
+    pub fn isolated(&self) -> &IsolatedPods {
+        &self.compiled.isolated
     }
 
     /// The addresses in the sets.

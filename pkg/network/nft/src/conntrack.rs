@@ -54,7 +54,6 @@ pub enum ConntrackScope {
 
 /// Removes the stale entries of the calling thread's network namespace. Blocks while the kernel lists its table.
 pub fn remove(among: ConntrackScope, is_stale: impl Fn(&ConntrackFlow) -> bool) -> io::Result<()> {
-    let list = message::socket(0)?;
     let deletions = message::socket(0)?;
     // Kernels before 5.15 ignore the filter.
     let filter = match among {
@@ -63,7 +62,28 @@ pub fn remove(among: ConntrackScope, is_stale: impl Fn(&ConntrackFlow) -> bool) 
         }
         ConntrackScope::All => Vec::new(),
     };
-    net::send(&list, &message::list_request(GET, NFPROTO_UNSPEC, &filter), SendFlags::empty())?;
+    each_entry(&filter, |entry, flow| {
+        let is_kept = is_answered(entry) && (flow.protocol == Protocol::Tcp || among == ConntrackScope::Unanswered);
+        if is_kept || has_zone(entry) || !is_stale(&flow) {
+            return Ok(());
+        }
+        deletion(&flow, entry).map_or(Ok(()), |request| delete(&deletions, &request))
+    })
+}
+
+/// Visits the flows that have had an answer, including those that have just ended. Blocks.
+pub fn each_answered(mut visit: impl FnMut(ConntrackFlow)) -> io::Result<()> {
+    each_entry(&[], |entry, flow| {
+        if is_answered(entry) {
+            visit(flow);
+        }
+        Ok(())
+    })
+}
+
+fn each_entry(filter: &[u8], mut visit: impl FnMut(&[u8], ConntrackFlow) -> io::Result<()>) -> io::Result<()> {
+    let list = message::socket(0)?;
+    net::send(&list, &message::list_request(GET, NFPROTO_UNSPEC, filter), SendFlags::empty())?;
     let mut datagram = [0; DATAGRAM_MAX];
     loop {
         let (size, _) = net::recv(&list, &mut datagram, RecvFlags::empty())?;
@@ -71,25 +91,25 @@ pub fn remove(among: ConntrackScope, is_stale: impl Fn(&ConntrackFlow) -> bool) 
             match entry.kind {
                 NLMSG_DONE => return Ok(()),
                 NLMSG_ERROR => return Err(io::Error::from_raw_os_error(entry.error)),
-                _ => {}
-            }
-            let stale = decode(entry.attributes, among).filter(&is_stale);
-            if let Some(request) = stale.and_then(|flow| deletion(&flow, entry.attributes)) {
-                delete(&deletions, &request)?;
+                _ => decode(entry.attributes).map_or(Ok(()), |flow| visit(entry.attributes, flow))?,
             }
         }
     }
 }
 
-fn decode(entry: &[u8], among: ConntrackScope) -> Option<ConntrackFlow> {
+fn is_answered(entry: &[u8]) -> bool {
+    let status = find(entry, CTA_STATUS).and_then(<[u8]>::first_chunk);
+    status.is_none_or(|status| u32::from_be_bytes(*status) & IPS_SEEN_REPLY != 0)
+}
+
+fn has_zone(entry: &[u8]) -> bool {
+    find(entry, CTA_ZONE).or_else(|| find(find(entry, CTA_TUPLE_ORIG)?, CTA_TUPLE_ZONE)).is_some()
+}
+
+fn decode(entry: &[u8]) -> Option<ConntrackFlow> {
     let original = find(entry, CTA_TUPLE_ORIG)?;
     let reply = find(entry, CTA_TUPLE_REPLY)?;
     let protocol = Protocol::from_number(*find(find(original, CTA_TUPLE_PROTO)?, CTA_PROTO_NUM)?.first()?)?;
-    let is_answered = u32::from_be_bytes(*find(entry, CTA_STATUS)?.first_chunk()?) & IPS_SEEN_REPLY != 0;
-    let has_zone = find(entry, CTA_ZONE).or(find(original, CTA_TUPLE_ZONE)).is_some();
-    if has_zone || is_answered && (protocol == Protocol::Tcp || among == ConntrackScope::Unanswered) {
-        return None;
-    }
     Some(ConntrackFlow {
         protocol,
         source: end(original, SOURCE)?,

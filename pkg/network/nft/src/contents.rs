@@ -141,6 +141,12 @@ fn changed<'a, V: PartialEq>(
     new.iter().filter(|(key, value)| old.get(*key) != Some(*value))
 }
 
+/// A set without a name, for a rule. Returns `None` if it is empty, which nft refuses.
+pub fn set_of(items: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+    let texts = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
+    (!texts.is_empty()).then(|| format!("{{ {} }}", texts.join(", ")))
+}
+
 fn line(script: &mut String, text: std::fmt::Arguments<'_>) {
     // Writing to a String cannot fail.
     let _ = writeln!(script, "{text}");

@@ -19,7 +19,7 @@ impl Protocol {
     }
 
     /// Reads the number in an IP header.
-    pub(crate) fn from_number(number: u8) -> Option<Self> {
+    pub fn from_number(number: u8) -> Option<Self> {
         match number {
             6 => Some(Self::Tcp),
             17 => Some(Self::Udp),

@@ -19,8 +19,8 @@ const EVENTS: u32 = 1 << 6;
 const NEW_TABLE: u16 = NFTABLES << 8;
 const NEW_RULE: u16 = NFTABLES << 8 | 6;
 const GET_RULE: u16 = NFTABLES << 8 | 7;
-const DELETE_RULE: u16 = NFTABLES << 8 | 8;
-/// The attribute with the table's name, in messages about tables, chains and rules; and that with a rule's chain.
+const DELETE_ELEMENT: u16 = NFTABLES << 8 | 14;
+/// The attribute with the table's name, in messages about tables, chains, rules and sets; and that with a rule's chain.
 const TABLE: u16 = 1;
 const CHAIN: u16 = 2;
 
@@ -54,10 +54,10 @@ impl RulesetWatch {
         })
     }
 
-    /// Returns when the chains or rules in a table of another program may have changed. Safe to cancel.
+    /// Returns when the chains, rules or sets in a table of another program may have changed. Safe to cancel.
     pub async fn foreign_change(&self) {
         let is_foreign = |event: message::ReceivedMessage<'_>| {
-            (NEW_TABLE..=DELETE_RULE).contains(&event.kind)
+            (NEW_TABLE..=DELETE_ELEMENT).contains(&event.kind)
                 && message::find(event.attributes, TABLE).is_some_and(|name| !name.starts_with(TABLE_PREFIX.as_bytes()))
         };
         self.until(|| {

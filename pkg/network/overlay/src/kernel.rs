@@ -9,7 +9,7 @@ use netlink::{Link, Mac, Netlink, Vxlan};
 
 use crate::peer::Peer;
 use crate::tables::{ForwardingTables, TableChange};
-use crate::{Backend, DEVICE, DEVICE_V6, Error, IPV6_MTU, PORT, PROTOCOL, Transport, VNI};
+use crate::{Backend, DEVICE, DEVICE_V6, Error, IPV6_MTU, PORT, PROTOCOL, Transport, VNI, vxlan_device};
 
 /// The network namespace that holds the node's routes.
 pub struct KernelRoutes {
@@ -44,10 +44,7 @@ impl KernelRoutes {
             return Ok(LocalEndpoint { address, mac: None, device: None });
         }
 
-        let name = match range.family() {
-            Family::V4 => DEVICE,
-            Family::V6 => DEVICE_V6,
-        };
+        let name = vxlan_device(range.family());
         let mtu = checked_mtu(link, backend, mtu_limit, range.family())?;
         // Derived from the range, which no other node has, so that it stays the same across restarts and reboots.
         let mac = Mac::of(range.network());

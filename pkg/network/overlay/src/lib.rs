@@ -201,6 +201,15 @@ pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), 
     Box::pin(sync::run(config, shutdown))
 }
 
+fn vxlan_device(family: Family) -> &'static str {
+    if family == Family::V4 { DEVICE } else { DEVICE_V6 }
+}
+
+/// The devices by which the packets of other nodes' pods arrive. Returns `None` if they may arrive on any link.
+pub fn tunnels(transport: Transport) -> Option<Vec<&'static str>> {
+    (!transport.accepts(Backend::HostGateway)).then(|| vec![DEVICE, DEVICE_V6, DEVICE_WIREGUARD])
+}
+
 /// What the node used when it last ran.
 pub fn saved_transport(agent_dir: &Path) -> Option<Transport> {
     saved::SavedOverlay::read(agent_dir).map(|saved| saved.transport)

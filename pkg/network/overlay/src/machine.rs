@@ -15,7 +15,7 @@ use crate::tables::ForwardingTables;
 use crate::transport::Transport;
 use crate::wireguard::peers::{self, WireGuardPeer};
 use crate::wireguard::tunnel::{OpenTunnel, WireGuardTunnel};
-use crate::{Backend, Config, Error, PROTOCOL, find_uplink, metrics};
+use crate::{Backend, Config, Error, PROTOCOL, find_uplink, metrics, vxlan_device};
 
 /// The input and the results of a pass. It goes on after an error, with what does not depend on the failed step.
 pub struct SyncPass<'a> {
@@ -77,22 +77,23 @@ impl<'a> SyncPass<'a> {
     fn filter(&self, range: IpNet) -> PacketFilter {
         let family = range.family();
         let mut filter = PacketFilter::new(family);
+        let others = self.nodes.iter().filter(|node| node.metadata.name != self.own.metadata.name);
+        let mut members = Vec::from_iter(others.filter_map(|node| node.announced_address(family)));
+        members.sort_by(Ord::cmp);
+        members.dedup();
         if self.transport.accepts(Backend::Vxlan) {
-            let others = self.nodes.iter().filter(|node| node.metadata.name != self.own.metadata.name);
-            let mut members = Vec::from_iter(others.filter_map(|node| node.announced_address(family)));
-            members.sort_by(Ord::cmp);
-            members.dedup();
             filter.admit_vxlan(self.uplink(family), &members, self.config.bridge);
         }
-
         if self.transport.accepts(Backend::WireGuard) {
-            filter.translate_own_sources(range);
+            filter.translate_sources(range);
         }
+
         if self.transport.is_encrypted() {
             filter.require_encryption(&self.tunnel_ranges(family));
-            if let Some(((link, _), cluster)) = self.uplink(family).zip(self.config.cluster_cidr.get(family)) {
-                filter.refuse_routed_packets(link, *cluster);
-            }
+        } else if let Some((uplink, cluster)) = self.uplink(family).zip(self.config.cluster_cidr.get(family)) {
+            let device = (!self.transport.accepts(Backend::HostGateway)).then(|| vxlan_device(family));
+            filter.admit_nodes(&members, device, *cluster);
+            filter.send_as(uplink, *cluster);
         }
         filter
     }

@@ -17,12 +17,12 @@ mod endpoints;
 mod health;
 pub mod limits;
 pub mod listeners;
-mod loopback;
 mod metrics;
 pub mod model;
 pub mod node;
 pub mod rules;
 pub mod ruleset;
+mod strangers;
 mod sync;
 mod table;
 pub mod types;
@@ -39,8 +39,8 @@ use reachability::Peers;
 use tokio::sync::watch;
 
 pub use health::HEALTH_PORT;
-pub use loopback::RouteLocalnet;
 pub use nft::Error;
+pub use strangers::ClusterIpClients;
 
 /// The Node condition that is `True` while the proxy cannot apply its rules.
 pub const CONDITION: &str = failover::node_faults::SERVICE_PROXY_UNAVAILABLE;
@@ -58,7 +58,8 @@ pub struct Config {
     pub own_addresses: BTreeSet<IpAddr>,
     /// Unless it is empty, this replaces the endpoints of the Service `kubernetes`.
     pub api_endpoints: watch::Receiver<Vec<std::net::SocketAddr>>,
-    pub route_localnet: RouteLocalnet,
+    /// `None` under another network plugin, whose pods the proxy cannot tell from other machines.
+    pub cluster_ip_clients: Option<ClusterIpClients>,
     /// Says which machines to avoid.
     pub peers: Peers,
     /// Receives whether the rules are in force, or why not.
@@ -66,10 +67,7 @@ pub struct Config {
 }
 
 /// Removes the rules of an earlier start, whose endpoints would go stale, from a node that has another proxy now.
-pub async fn remove_rules(route_localnet: RouteLocalnet) {
-    if let Err(error) = route_localnet.release() {
-        tracing::error!(%error, "cannot put back net.ipv4.conf.all.route_localnet; set it to 0 unless another proxy needs it");
-    }
+pub async fn remove_rules() {
     for family in Family::BOTH {
         nft::remove(&ruleset::table(family)).await;
     }

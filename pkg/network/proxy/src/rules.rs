@@ -136,18 +136,14 @@ impl<'a> PortRuleBuilder<'a> {
 
     fn external_chain(&mut self) -> String {
         let service = format!("goto service-{}", self.name);
-        let rules = if self.port.external_local {
+        let mut rules = Vec::new();
+        if self.port.external_local {
             // Traffic from inside the cluster has no external source address to preserve, so any endpoint will do.
             let fallback = if self.port.local.is_empty() { "drop".into() } else { format!("goto local-{}", self.name) };
-            vec![
-                format!("{} saddr {} {service}", self.ip, self.cluster_cidr),
-                "fib saddr type local jump mark-for-masquerade".into(),
-                format!("fib saddr type local {service}"),
-                fallback,
-            ]
-        } else {
-            vec!["jump mark-for-masquerade".into(), service]
-        };
+            rules.push(format!("{} saddr {} {service}", self.ip, self.cluster_cidr));
+            rules.push(format!("fib saddr type != local {fallback}"));
+        }
+        rules.extend(["jump mark-for-masquerade".into(), service]);
         self.chain("external", rules)
     }
 

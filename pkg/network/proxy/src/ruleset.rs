@@ -3,15 +3,13 @@
 
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
-use nft::TableObjects;
+use nft::loopback::CHAIN as LOOPBACK;
+use nft::{MASQUERADE_MARK, TableObjects};
 
 /// Family and name of our table.
 pub fn table(family: Family) -> String {
     format!("{} coracle_proxy", nft::prefix(family))
 }
-
-/// The packet mark that requests masquerading; the same bit as upstream's.
-pub const MASQUERADE_MARK: u32 = 0x4000;
 
 /// A named set or map of the table. Its elements change most often.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -101,21 +99,27 @@ fn base(cluster_cidr: IpNet) -> String {
     let table = table(family);
     let ip = nft::prefix(family);
     let maps: String = NftMap::ALL.iter().map(|map| format!("    {}\n", map.declaration(family))).collect();
-    let (own, refuse, guard) = match family {
-        Family::V4 => ("fib daddr type local", "reject", nft::LOOPBACK_GUARD),
+    let (own, refuse) = match family {
+        Family::V4 => ("fib daddr type local", "reject"),
         // Packets from ::1 cannot leave the node. And where client and rule are on one machine, the kernel loses ICMPv6
         // errors, but no resets: with them, clients would only learn of the refusal after a second.
         Family::V6 => {
-            ("ip6 daddr != ::1 fib daddr type local", "meta l4proto tcp reject with tcp reset\n        reject", "")
+            ("ip6 daddr != ::1 fib daddr type local", "meta l4proto tcp reject with tcp reset\n        reject")
         }
     };
     let spare_loopback = if family == Family::V4 { "ip daddr != 127.0.0.2-127.255.255.255 " } else { "" };
+    let (from_loopback, to_loopback) = match family {
+        Family::V4 => {
+            (format!("    chain {LOOPBACK} {{}}\n"), format!("\n        ip saddr 127.0.0.0/8 jump {LOOPBACK}"))
+        }
+        Family::V6 => Default::default(),
+    };
     let refuse_other = if family == Family::V4 { refuse } else { "goto reject-chain" };
     format!(
         r#"table {table} {{
     comment "Services; cluster pods are {cluster_cidr}"
 {maps}    chain mark-for-masquerade {{
-        meta mark set meta mark or {MASQUERADE_MARK:#x}
+        meta mark set meta mark or {MASQUERADE_MARK:#x}{to_loopback}
     }}
     chain reject-chain {{
         {refuse}
@@ -168,7 +172,7 @@ fn base(cluster_cidr: IpNet) -> String {
         type filter hook output priority -90; policy accept;
         ct state new {ip} daddr @cluster-ips fib daddr type != local {refuse_other}
     }}
-{guard}}}
+{from_loopback}}}
 "#
     )
 }

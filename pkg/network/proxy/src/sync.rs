@@ -1,7 +1,7 @@
 //! The loop: changes mark Services as dirty; a moment later their rules are recomputed and the difference is applied.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Index, ObjectChange, ObjectKey, Store, WatchScope};
@@ -20,7 +20,6 @@ use crate::api_service;
 use crate::conntrack;
 use crate::health::HealthPorts;
 use crate::listeners::HostListeners;
-use crate::loopback;
 use crate::metrics;
 use crate::model::compute_ports;
 use crate::node::ThisNode;
@@ -46,16 +45,10 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let mut service_changes = services.subscribe();
     let mut slice_changes = slices.subscribe();
     let mut node_changes = nodes.subscribe();
-    let guard = config.cluster_cidr.get(Family::V4).map(|_| loopback::GUARD.to_owned());
-    let tables = nft::RulesetWatch::open(config.cluster_cidr.families().map(ruleset::table).chain(guard))?;
+    let tables = nft::RulesetWatch::open(config.cluster_cidr.families().map(ruleset::table))?;
     // Wait for the complete lists first: the rules of an earlier run are better than half of the new ones.
-    loop {
-        follow_guard(&config);
-        tokio::select! {
-            () = shutdown.triggered() => return Ok(()),
-            _ = async { tokio::join!(services.synced(), slices.synced(), nodes.synced()) } => break,
-            () = tables.removed() => {}
-        }
+    if shutdown.race(async { tokio::join!(services.synced(), slices.synced(), nodes.synced()) }).await.is_none() {
+        return Ok(());
     }
     // The cluster may have had another family before.
     for family in Family::BOTH.into_iter().filter(|family| config.cluster_cidr.get(*family).is_none()) {
@@ -85,7 +78,6 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             }
             () = tokio::time::sleep_until(next_look) => {
                 next_look = Instant::now() + until_beat(HOST_INTERVAL);
-                follow_guard(&proxy.config);
                 conntrack::raise_limits(false);
                 Some(proxy.read_listeners().await)
             }
@@ -109,16 +101,16 @@ fn services_of(change: &ObjectChange<EndpointSlice>) -> Vec<ObjectKey> {
     slices.filter_map(|s| Some(ObjectKey::new(&s.metadata.namespace, s.proxied_service()?))).collect()
 }
 
-fn follow_guard(config: &Config) {
-    static LOGGED: Once = Once::new();
-    let setting = &config.route_localnet;
-    let outcome =
-        if config.cluster_cidr.get(Family::V4).is_some() { setting.follow_guard() } else { setting.release() };
-    if let Err(error) = outcome {
-        LOGGED.call_once(
-            || tracing::warn!(%error, "cannot set net.ipv4.conf.all.route_localnet, which Services on 127.0.0.1 need"),
-        );
+/// A script that recreates the table also has the chains that depend on the machine.
+fn take_script(table: &mut NftTable, present: &TableObjects, config: &Config) -> Option<String> {
+    let family = table.family();
+    let is_new = !table.is_applied();
+    let mut script = table.take_script(present)?;
+    if is_new {
+        script.extend((family == Family::V4).then(|| nft::loopback::script(&ruleset::table(family), "")));
+        script.extend(config.cluster_ip_clients.as_ref().map(|clients| clients.script(family)));
     }
+    Some(script)
 }
 
 struct Proxy {
@@ -192,7 +184,6 @@ impl Proxy {
     }
 
     fn on_rules_removed(&mut self) {
-        follow_guard(&self.config);
         if self.tables.iter().all(NftTable::is_applied) {
             tracing::warn!("another program removed the rules of Services; restoring them");
         }
@@ -258,7 +249,6 @@ impl Proxy {
                 return self.backoff.next_delay();
             }
             self.backoff.reset();
-            follow_guard(&self.config);
             if self.report(Ok(())) {
                 // The kernel has these settings only once rules have loaded its connection tracking.
                 conntrack::raise_limits(true);
@@ -285,7 +275,7 @@ impl Proxy {
                     Err(error) => tracing::warn!(%error, "cannot list the rules of Services; {SESSIONS_END}"),
                 }
             }
-            script.extend(table.take_script(&present));
+            script.extend(take_script(table, &present, &self.config));
         }
         script
     }
@@ -294,7 +284,8 @@ impl Proxy {
     async fn start_anew(&mut self, cause: &str) -> Result<(), Error> {
         self.tables.iter_mut().for_each(NftTable::forget_applied);
         let nothing = TableObjects::default();
-        let script: String = self.tables.iter_mut().filter_map(|table| table.take_script(&nothing)).collect();
+        let script: String =
+            self.tables.iter_mut().filter_map(|table| take_script(table, &nothing, &self.config)).collect();
 
         nft::apply(&script).await?;
         tracing::warn!(cause, "replaced the tables of Services as a whole; {SESSIONS_END}");

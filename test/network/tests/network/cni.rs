@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use cni::firewall::{Firewalls, Port};
+use cni::perimeter::Entrances;
 use netns::{ip, privileged};
 use serde_json::{Value, json};
 
@@ -125,7 +127,17 @@ fn options(dir: &Path, pods: &str, cluster: &str, services: &str) -> cni::NodeNe
         service_cidr: Some(services.parse().unwrap()),
         bridge: "cni0".into(),
         mtu: Some(1400),
+        entrances: Entrances { routed_networks: Vec::new(), tunnels: Some(Vec::new()) },
     }
+}
+
+/// Sets the node up as its components do. Pods may use its port 80.
+fn configure(options: &cni::NodeNetworkOptions) -> Result<(), cni::Error> {
+    for pods in options.cluster_cidr.iter() {
+        Firewalls::read(*pods, None, &options.data_dir).enforce(&options.bridge, &[Port::tcp(80)].into())?;
+    }
+    cni::firewall::open_iptables(&options.cluster_cidr);
+    cni::configure(options)
 }
 
 #[test]
@@ -137,7 +149,7 @@ fn pods_reach_each_other_the_world_and_are_reached_by_host_ports() {
     let node_ns = format!("{}node", spaces.prefix);
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path(), "10.99.1.0/24", "10.99.0.0/16", "10.43.0.0/16");
-    spaces.within("node", || cni::configure(&options)).unwrap();
+    spaces.within("node", || configure(&options)).unwrap();
     assert!(options.bin_dir.join(cni::PLUGIN).exists() && options.bin_dir.join("loopback").exists());
     let node = Node { namespaces: &spaces, options };
 
@@ -170,18 +182,18 @@ fn pods_reach_each_other_the_world_and_are_reached_by_host_ports() {
         assert_eq!(spaces.seen_by("a", "0.0.0.0:80", "b", "10.99.1.2:80"), None, "dropped by the firewall");
     }
     // A restart of the node's process recreates the rules and keeps the host ports of running pods.
-    spaces.within("node", || cni::configure(&node.options)).unwrap();
+    spaces.within("node", || configure(&node.options)).unwrap();
     assert_eq!(spaces.seen_by("a", "0.0.0.0:80", "world", "172.20.0.1:8081"), address("172.20.0.2"), "after restart");
     assert_eq!(spaces.seen_by("a", "0.0.0.0:80", "b", "10.99.1.2:80"), address(b), "pods are let through");
 
     // The next start frees orphaned reservations once they are old enough.
     let leaked = node.options.data_dir.join("10.99.1.77");
     std::fs::write(&leaked, "id-gone\neth0").unwrap();
-    spaces.within("node", || cni::configure(&node.options)).unwrap();
+    spaces.within("node", || configure(&node.options)).unwrap();
     assert!(leaked.exists(), "it may be in the making");
     let old = std::time::SystemTime::now() - Duration::from_secs(3600);
     File::options().write(true).open(&leaked).unwrap().set_modified(old).unwrap();
-    spaces.within("node", || cni::configure(&node.options)).unwrap();
+    spaces.within("node", || configure(&node.options)).unwrap();
     assert!(!leaked.exists());
     node.call("CHECK", "a", json!([])).expect("what is in use stays");
 
@@ -193,7 +205,7 @@ fn pods_reach_each_other_the_world_and_are_reached_by_host_ports() {
     // The node gets another range, and another node gets the old one: no route to it may remain here.
     let other =
         cni::NodeNetworkOptions { pod_cidrs: "10.99.2.0/24".parse().unwrap(), mtu: Some(1350), ..node.options.clone() };
-    spaces.within("node", || cni::configure(&other)).unwrap();
+    spaces.within("node", || configure(&other)).unwrap();
     let shown = ip(&format!("-n {node_ns} route show"));
     assert!(shown.contains("10.99.2.0/24 dev cni0") && !shown.contains("10.99.1.0/24"), "{shown}");
     assert!(shown.contains("10.43.0.0/16 dev cni0"), "{shown}");
@@ -205,7 +217,7 @@ fn with_two_pods(prepare: &str, test: impl FnOnce(&Namespaces, &Node<'_>)) {
     let spaces = spaces(&["a", "b"]);
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path(), "10.99.1.0/24,fd00:99:0:1::/64", "10.99.0.0/16,fd00:99::/56", "10.43.0.0/16");
-    spaces.within("node", || cni::configure(&options)).unwrap();
+    spaces.within("node", || configure(&options)).unwrap();
     spaces.shell("node", prepare);
 
     let node = Node { namespaces: &spaces, options };
@@ -285,7 +297,9 @@ fn only_clients_of_a_vpn_are_masqueraded_towards_other_nodes() {
     if !privileged() {
         return;
     }
-    with_two_pods("ip route add 10.99.2.0/24 via 172.20.0.2", |spaces, _| {
+    with_two_pods("ip route add 10.99.2.0/24 via 172.20.0.2", |spaces, node| {
+        let entrances = Entrances { routed_networks: vec!["10.8.0.0/24".parse().unwrap()], tunnels: None };
+        spaces.within("node", || configure(&cni::NodeNetworkOptions { entrances, ..node.options.clone() })).unwrap();
         spaces.shell("world", "ip address add 10.99.2.2/32 dev lo; ip route add default via 172.20.0.1");
         spaces.shell("b", "ip address add 192.0.2.9/32 dev eth0; ip route add 10.99.2.2 via 10.99.1.1 src 192.0.2.9");
         spaces.shell("node", "ip route add 192.0.2.9 dev cni0");
@@ -305,6 +319,70 @@ os.write(tun, bytes.fromhex('4500001c0000000040116463 0a080002 0a630202 10000035
     });
 }
 
+/// Whether a datagram arrives at port 5000 of `receiver`.
+fn arrives(spaces: &Namespaces, sender: &str, to: &str, receiver: &str) -> bool {
+    let socket = spaces.within(receiver, || UdpSocket::bind("[::]:5000").unwrap());
+    socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+    spaces.within(sender, || UdpSocket::bind("[::]:0").unwrap()).send_to(b"hi", to).unwrap();
+    socket.recv(&mut [0; 2]).is_ok()
+}
+
+#[test]
+fn only_routed_networks_reach_pods_also_without_the_tables() {
+    if !privileged() {
+        return;
+    }
+    // A strict check of the reverse path must not mistake the pods' packets for diverted ones.
+    with_two_pods("echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter", |spaces, node| {
+        spaces.shell("world", "ip route add default via 172.20.0.1; ip route add default via 2001:db8:20::1");
+        let reached = || ["10.99.1.2:5000", "[fd00:99:0:1::2]:5000"].map(|to| arrives(spaces, "world", to, "a"));
+        let admit = |networks: &[&str]| {
+            let mut options = node.options.clone();
+            options.entrances.routed_networks = networks.iter().map(|network| network.parse().unwrap()).collect();
+            spaces.within("node", || configure(&options)).unwrap();
+        };
+        admit(&["172.20.0.0/24", "2001:db8:20::/64"]);
+        for to in ["10.99.1.2:80", "[fd00:99:0:1::2]:80"] {
+            assert!(spaces.seen_by("a", "[::]:80", "world", to).is_some(), "a routed network reaches {to}");
+        }
+        admit(&[]);
+        assert_eq!(reached(), [false; 2]);
+        assert!(spaces.seen_by("world", "0.0.0.0:80", "a", "172.20.0.2:80").is_some(), "the way out");
+
+        spaces.shell("node", "nft flush ruleset");
+        assert_eq!(reached(), [false; 2], "without the tables");
+        assert!(spaces.seen_by("a", "0.0.0.0:80", "node", "10.99.1.2:80").is_some(), "the node itself");
+        spaces.within("node", cni::perimeter::remove).unwrap();
+        assert!(spaces.seen_by("a", "0.0.0.0:80", "world", "10.99.1.2:80").is_some(), "after the removal");
+    });
+}
+
+#[test]
+fn the_firewall_decides_about_host_ports() {
+    if !privileged() {
+        return;
+    }
+    with_two_pods("", |spaces, node| {
+        node.call("ADD", "a", json!([{ "hostPort": 8081, "containerPort": 5000, "protocol": "udp" }])).unwrap();
+        for (rule, is_open) in [
+            ("udp dport 8081 accept", true),
+            ("udp dport 5000 accept", false),
+            ("ip saddr 172.20.0.2 udp dport 8000-9000 accept", true),
+            ("ip saddr != 172.20.0.0/24 accept", false),
+            ("iifname { lo, up0 } meta l4proto udp accept", true),
+        ] {
+            let chain = format!("chain input {{ type filter hook input priority 0; policy drop; {rule}; }}");
+            spaces
+                .shell("node", &format!("nft 'table inet own; delete table inet own; table inet own {{ {chain}; }}'"));
+            spaces.within("node", || configure(&node.options)).unwrap();
+            assert_eq!(arrives(spaces, "world", "172.20.0.1:8081", "a"), is_open, "{rule}");
+            assert!(arrives(spaces, "b", "172.20.0.1:8081", "a"), "a pod is no outside client");
+        }
+        // Administrators save their firewall this way.
+        spaces.shell("node", "{ echo flush ruleset; nft list ruleset; } | nft --check -f -");
+    });
+}
+
 #[test]
 fn a_restart_leaves_unanswered_flows_to_the_node_alone() {
     if !privileged() {
@@ -321,7 +399,7 @@ fn a_restart_leaves_unanswered_flows_to_the_node_alone() {
             assert!(receiver.recv(&mut [0; 2]).is_ok(), "{when} the restart");
             // From now on, only the flow's entry leads there.
             spaces.shell("node", "nft flush table ip t");
-            spaces.within("node", || cni::configure(&node.options)).unwrap();
+            spaces.within("node", || configure(&node.options)).unwrap();
         }
     });
 }
@@ -335,7 +413,7 @@ fn running_pods_follow_the_mtu() {
     let dir = tempfile::tempdir().unwrap();
     // Pods are found in all namespaces of the machine, so no other test may have this range.
     let options = options(dir.path(), "10.99.8.0/24", "10.99.0.0/16", "10.43.0.0/16");
-    spaces.within("node", || cni::configure(&options)).unwrap();
+    spaces.within("node", || configure(&options)).unwrap();
     let mut node = Node { namespaces: &spaces, options };
     node.call("ADD", "a", json!([])).unwrap();
 
@@ -370,7 +448,7 @@ fn ipv6_pods_are_connected_like_ipv4_pods() {
             let setting = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
             spaces.within(space, || std::fs::write(setting, "1").unwrap());
         }
-        spaces.within("node", || cni::configure(&options)).unwrap();
+        spaces.within("node", || configure(&options)).unwrap();
         let node = Node { namespaces: &spaces, options };
         let ports = json!([{ "hostPort": 8081, "containerPort": 80, "protocol": "tcp" }]);
         let result = node.call("ADD", "a", ports.clone()).unwrap().unwrap();
@@ -399,7 +477,7 @@ fn ipv6_pods_are_connected_like_ipv4_pods() {
             let policy = ["netns", "exec", &format!("{}node", spaces.prefix), "ip6tables", "-P", chain, "DROP"];
             let _ = Command::new("ip").args(policy).output();
         }
-        spaces.within("node", || cni::configure(&node.options)).unwrap();
+        spaces.within("node", || configure(&node.options)).unwrap();
         assert_eq!(seen("a", "b", "[fd00:99:0:1::2]:80"), address("fd00:99:0:1::3"), "pods are let through");
         assert_eq!(seen("node", "a", "[fd00:99:0:1::1]:80"), address("fd00:99:0:1::2"), "also to the node");
         node.call("CHECK", "a", json!([])).unwrap();
@@ -422,7 +500,7 @@ fn forwarding_keeps_the_default_route_of_the_machine() {
     let accept_ra =
         || spaces.within("node", || std::fs::read_to_string("/proc/sys/net/ipv6/conf/up0/accept_ra").unwrap());
     let options = options(dir.path(), "10.99.1.0/24", "10.99.0.0/16", "10.43.0.0/16");
-    spaces.within("node", || cni::configure(&options)).unwrap();
+    spaces.within("node", || configure(&options)).unwrap();
     assert_eq!(accept_ra().trim(), "1", "a cluster without IPv6 leaves it alone");
     let options = cni::NodeNetworkOptions {
         pod_cidrs: "10.99.1.0/24,fd00:99:0:1::/64".parse().unwrap(),
@@ -430,7 +508,7 @@ fn forwarding_keeps_the_default_route_of_the_machine() {
         ..options
     };
     for _ in 0..2 {
-        spaces.within("node", || cni::configure(&options)).unwrap();
+        spaces.within("node", || configure(&options)).unwrap();
         assert_eq!(accept_ra().trim(), "2");
     }
 }
@@ -443,7 +521,7 @@ fn a_sender_that_keeps_its_port_follows_a_host_port_through_changes_of_the_node(
     let spaces = spaces(&["a", "b"]);
     let dir = tempfile::tempdir().unwrap();
     let options = options(dir.path(), "10.99.1.0/24,fd00:99:0:1::/64", "10.99.0.0/16,fd00:99::/56", "10.43.0.0/16");
-    spaces.within("node", || cni::configure(&options)).unwrap();
+    spaces.within("node", || configure(&options)).unwrap();
     let node = Node { namespaces: &spaces, options };
     let sender = spaces.within("world", || UdpSocket::bind("[::]:40055").unwrap());
     let reaches = |space: &str, when: &str| {
@@ -467,7 +545,7 @@ fn a_sender_that_keeps_its_port_follows_a_host_port_through_changes_of_the_node(
     on_node("nft flush map ip coracle_cni hostports; nft flush map ip6 coracle_cni hostports");
     spaces.within("node", || nft::conntrack::remove(nft::conntrack::ConntrackScope::All, |_| true)).unwrap();
     reaches("node", "without rules");
-    spaces.within("node", || cni::configure(&node.options)).unwrap();
+    spaces.within("node", || configure(&node.options)).unwrap();
     reaches("b", "after a restart");
 
     for damage in [
@@ -479,9 +557,7 @@ fn a_sender_that_keeps_its_port_follows_a_host_port_through_changes_of_the_node(
         spaces.within("node", || cni::repair_bridge(&node.options)).unwrap();
         reaches("b", damage);
     }
-    on_node("nft flush ruleset");
-    spaces.within("node", || cni::set_sysctls(&node.options)).unwrap();
-    on_node("grep -qx 0 /proc/sys/net/ipv4/conf/cni0/route_localnet");
+    on_node("! grep -q 1 /proc/sys/net/ipv4/conf/*/route_localnet");
 }
 
 /// A busy machine can only make the transfers slower.
@@ -499,7 +575,7 @@ fn bandwidth_is_limited_in_each_direction() {
     let dir = tempfile::tempdir().unwrap();
     let node =
         Node { namespaces: &spaces, options: options(dir.path(), "10.99.1.0/24", "10.99.0.0/16", "10.43.0.0/16") };
-    spaces.within("node", || cni::configure(&node.options)).unwrap();
+    spaces.within("node", || configure(&node.options)).unwrap();
 
     for rate in ["IngressRate", "egressRate"] {
         node.call_with("ADD", "a", json!({ "bandwidth": { rate: 8_000_000 } })).unwrap();

@@ -19,7 +19,7 @@ const LOOPBACK: u32 = 1;
 pub fn remove(directories: &NodeDirectories) -> anyhow::Result<()> {
     let listing = answer("nft", &["list", "tables"]).unwrap_or_default();
     let tables = own_tables(&listing);
-    sysctls::put_back_route_localnet(directories, tables.contains(&("ip", "coracle_proxy")))
+    cni::put_back_route_localnet(&directories.run)
         .context("cannot turn off net.ipv4.conf.all.route_localnet, so the rules that guard it stay")?;
 
     // The bridge and the overlay are ours if we have their configuration.
@@ -69,6 +69,7 @@ fn own_links(links: &[Link]) -> Vec<&str> {
 async fn delete_routes_and_addresses(netlink: &Netlink, dns_rules: &str) -> Result<(), netlink::Error> {
     for family in [Family::V4, Family::V6] {
         netlink.delete_routes_of(overlay::PROTOCOL, family).await?;
+        netlink.end_diversion(family).await?;
     }
     for address in netlink.labelled_addresses(host::moves::LABEL).await? {
         netlink.delete_address(address.link, address.net.addr()).await?;

@@ -5,20 +5,9 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-use crate::directories::NodeDirectories;
 use crate::{entries, remove_file, tell};
 
-/// Without the chain guard-loopback, this setting opens 127.0.0.1 to other machines. Old releases turned it on without a record.
-pub fn put_back_route_localnet(directories: &NodeDirectories, has_proxy_table: bool) -> anyhow::Result<()> {
-    let agent = directories.data.join("agent");
-    let was_off = match fs::read_to_string(directories.run.join("route_localnet")).unwrap_or_default().trim() {
-        "" => has_proxy_table || agent.join("kubelet").is_dir() && !agent.join("records-sysctls").exists(),
-        recorded => recorded == "0",
-    };
-    if was_off { put_back("net/ipv4/conf/all/route_localnet", "0") } else { Ok(()) }
-}
-
-/// Then removes both records.
+/// Then removes the record.
 pub fn put_back_forwarding(run_dir: &Path, has_other_bridge: bool) -> anyhow::Result<()> {
     let record = fs::read_to_string(run_dir.join("sysctls")).unwrap_or_default();
     // Docker or libvirt may have started later and found forwarding on.
@@ -36,7 +25,6 @@ pub fn put_back_forwarding(run_dir: &Path, has_other_bridge: bool) -> anyhow::Re
         }
     }
 
-    remove_file(&run_dir.join("route_localnet"))?;
     remove_file(&run_dir.join("sysctls"))
 }
 

@@ -26,6 +26,9 @@ pub struct ClusterInfo {
     /// Whether nodes share their images.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub embedded_registry: bool,
+    /// The networks outside of the cluster that may reach pods and cluster IPs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routed_networks: Vec<IpNet>,
     /// The CAs of the clients that may call the kubelet, PEM. The first one signs.
     pub client_ca: String,
     /// The same for servers. Earlier versions do not send it.

@@ -5,6 +5,7 @@ use std::path::Path;
 use families::PerFamily;
 use ipnet::IpNet;
 
+use super::rules::{Condition, InputFilter, Owner, Values};
 use crate::program::answer;
 
 /// Adds the pod ranges to the zone `trusted`, both now and permanently, and records them in `note`. Returns whether
@@ -25,6 +26,7 @@ pub fn trust(cluster: &PerFamily<IpNet>, note: &Path) -> bool {
             match ask("add") {
                 Some(_) => {
                     tracing::info!(cluster = %range, ?lasting, "added the pod range to firewalld's zone trusted");
+                    let _ = note.parent().map(std::fs::create_dir_all);
                     let _ = std::fs::write(note, cluster.to_string().replace(',', "\n"));
                 }
                 None => tracing::warn!(
@@ -35,6 +37,15 @@ pub fn trust(cluster: &PerFamily<IpNet>, note: &Path) -> bool {
         }
     }
     true
+}
+
+/// Takes the rules out that [`trust`] has caused, so that the rest is the administrator's will.
+pub fn leave_out_own_rules(filter: &mut InputFilter, pods: IpNet, note: &Path) {
+    if filter.owner == Owner::Firewalld && note.exists() {
+        let for_all_pods = [Condition::Is(Values::Sources(vec![pods.trunc()]))];
+        let choices_of_zones = filter.chains.iter_mut().filter(|(name, _)| name.starts_with("filter_INPUT"));
+        choices_of_zones.for_each(|(_, rules)| rules.retain(|rule| rule.conditions != for_all_pods));
+    }
 }
 
 /// Undoes [`trust`], also while firewalld is stopped.

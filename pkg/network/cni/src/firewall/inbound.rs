@@ -1,15 +1,12 @@
-//! Reads whether the machine's firewalls let clients reach a TCP port. No connection from the machine itself can tell.
+//! Judges whether the machine's firewalls let clients reach a port. No connection from the machine itself can tell.
 //!
-//! It errs towards "open": a rule that is not understood may accept clients, and never drops them.
+//! It errs towards "open": a rule with an unknown condition may accept clients, and never drops them.
 
-use std::net::IpAddr;
-
-use families::Family;
 use ipnet::IpNet;
 
+use super::Port;
 use super::hook::JUMPS_MAX;
-use super::iptables::IptablesFilter;
-use super::nftables::{self, after_value, chain_name};
+use super::rules::{Action, Condition, InputFilter, Rule, Values};
 
 /// The starts of the names of interfaces that no client comes from.
 const INNER_INTERFACES: [&str; 5] = ["lo", "cni", "flannel", "coracle", "docker"];
@@ -24,23 +21,13 @@ pub enum PortAccess {
     Closed(String),
 }
 
-/// The access to each of `ports`. No client has an address in the `inner` ranges.
-pub fn port_access(ports: &[u16], family: Family, inner: &[IpNet]) -> Vec<PortAccess> {
-    let mut tables = nftables::foreign_tables();
-    let filters = IptablesFilter::read_all(family, &tables);
-    let ip = nft::prefix(family);
-    tables.retain(|table| table.split_once(' ').is_some_and(|(kind, _)| [ip, "inet"].contains(&kind)));
-    if filters.iter().any(|filter| !filter.is_legacy) {
-        tables.retain(|table| *table != format!("{ip} filter"));
-    }
-    let listings: Vec<String> = tables.iter().map(|table| nftables::listing_of(table)).collect();
-
-    let access = |port: &u16| {
-        let client = NewConnection { port: *port, inner };
-        let of_nftables = tables.iter().zip(&listings).map(|(table, listing)| client.through_nftables(table, listing));
-        filters.iter().map(|filter| client.through_iptables(filter)).chain(of_nftables).max()
-    };
-    ports.iter().map(|port| access(port).unwrap_or(PortAccess::Open)).collect()
+/// The senders of a connection.
+#[derive(Clone, Copy)]
+pub enum Clients<'a> {
+    /// Anybody without an address in these ranges.
+    Outside(&'a [IpNet]),
+    /// The pods with this range, through the node's bridge.
+    Pods(IpNet),
 }
 
 /// The clients that a rule matches.
@@ -57,208 +44,128 @@ impl Matched {
     fn all_if(matches: bool) -> Self {
         if matches { Self::All } else { Self::Nobody }
     }
-}
 
-struct FilterRule {
-    chain: String,
-    matched: Matched,
-    names_port: bool,
-    /// A chain, or a verdict as iptables spells it.
-    target: String,
-}
-
-impl FilterRule {
-    fn new(chain: &str) -> Self {
-        Self { chain: chain.to_owned(), matched: Matched::All, names_port: false, target: String::new() }
-    }
-}
-
-/// `None` if no rule decides. `closed` is the result of a drop.
-fn decide(rules: &[FilterRule], chain: &str, closed: &PortAccess, jumps_left: u8) -> Option<PortAccess> {
-    let mut have_some_left = false;
-    for rule in rules.iter().filter(|rule| rule.chain == chain) {
-        if rule.matched == Matched::Nobody || (rule.matched == Matched::OneMachine && !rule.names_port) {
-            continue;
-        }
-
-        let is_for_all = rule.matched == Matched::All;
-        let access = match &*rule.target {
-            "ACCEPT" if rule.names_port && !is_for_all => Some(PortAccess::Restricted),
-            "ACCEPT" | "NFQUEUE" => Some(PortAccess::Open),
-            "DROP" | "REJECT" => Some(closed.clone()),
-            "RETURN" if is_for_all => return None,
-            "RETURN" => {
-                have_some_left = true;
-                None
-            }
-            "" => None,
-            other => decide(rules, other, closed, jumps_left.checked_sub(1)?),
-        };
-        if access.as_ref().is_some_and(|access| access != closed || (is_for_all && !have_some_left)) {
-            return access;
+    fn others(self) -> Self {
+        match self {
+            Self::Nobody => Self::All,
+            Self::OneMachine | Self::Several => Self::Several,
+            Self::All => Self::Nobody,
         }
     }
-    None
 }
 
-struct NewConnection<'a> {
-    port: u16,
-    inner: &'a [IpNet],
+pub struct NewConnection<'a> {
+    pub port: Port,
+    pub clients: Clients<'a>,
 }
 
 impl NewConnection<'_> {
-    fn through_iptables(&self, filter: &IptablesFilter) -> PortAccess {
-        let port = self.port;
-        let rules: Vec<_> = filter.lines.iter().filter_map(|line| self.iptables_rule(line)).collect();
-        let drops = filter.lines.iter().any(|line| *line == ["-P", "INPUT", "DROP"]);
-        let has_ufw = drops && rules.iter().any(|rule| rule.chain.starts_with("ufw"));
-        let closed = PortAccess::Closed(match has_ufw {
-            true => format!("ufw allow {port}/tcp"),
-            false => format!("{} -I INPUT -p tcp --dport {port} -j ACCEPT", filter.program),
-        });
-        decide(&rules, "INPUT", &closed, JUMPS_MAX).unwrap_or(if drops { closed } else { PortAccess::Open })
+    pub fn through(&self, filters: &[InputFilter]) -> PortAccess {
+        let access = |filter: &InputFilter| {
+            let closed = PortAccess::Closed(filter.command_to_open(self.port));
+            let decided = self.decide(filter, &filter.entry, &closed, JUMPS_MAX);
+            decided.unwrap_or(if filter.drops_by_default { closed } else { PortAccess::Open })
+        };
+        filters.iter().map(access).max().unwrap_or(PortAccess::Open)
     }
 
-    fn iptables_rule(&self, line: &[String]) -> Option<FilterRule> {
-        let words: Vec<&str> = line.iter().map(String::as_str).collect();
-        let ["-A", chain, conditions @ ..] = &words[..] else { return None };
-        let mut rule = FilterRule::new(chain);
-        let mut rest = conditions;
-        loop {
-            let (matched, length) = match rest {
-                [] => return Some(rule),
-                ["-j" | "-g", target, ..] => return Some(FilterRule { target: (*target).to_owned(), ..rule }),
-                ["!", "-i", "lo", ..] => (Matched::All, 3),
-                ["!", _, ..] => (Matched::Several, 2),
-                ["-m", "tcp" | "multiport" | "conntrack" | "state" | "comment", ..] | ["--comment", _, ..] => {
-                    (Matched::All, 2)
+    /// `None` if no rule decides. `closed` is the result of a drop.
+    fn decide(&self, filter: &InputFilter, chain: &str, closed: &PortAccess, jumps_left: u8) -> Option<PortAccess> {
+        let mut have_some_left = false;
+        for rule in filter.chains.get(chain)? {
+            let matched = rule.conditions.iter().map(|condition| self.matched(condition)).min().unwrap_or(Matched::All);
+            if matched == Matched::Nobody || (matched == Matched::OneMachine && !names_port(rule)) {
+                continue;
+            }
+
+            let is_for_all = matched == Matched::All;
+            let access = match &rule.action {
+                Action::Accept if names_port(rule) && !is_for_all => Some(PortAccess::Restricted),
+                Action::Accept => Some(PortAccess::Open),
+                Action::Drop => Some(closed.clone()),
+                Action::Return => None,
+                Action::Jump(other) | Action::Goto(other) => {
+                    self.decide(filter, other, closed, jumps_left.checked_sub(1)?)
                 }
-                ["-p", protocol, ..] => (Matched::all_if(*protocol == "tcp"), 2),
-                ["--state" | "--ctstate", states, ..] => (Matched::all_if(states.contains("NEW")), 2),
-                ["-i", name, ..] => (by_interface(name), 2),
-                ["-s", source, ..] => (self.by_source(source), 2),
-                ["--dport" | "--dports", ports, ..] => {
-                    rule.names_port = true;
-                    (widest(&[*ports], |range| self.by_port(range)), 2)
-                }
-                _ => (Matched::Several, 1),
             };
-            rule.matched = rule.matched.min(matched);
-            rest = &rest[length..];
-        }
-    }
-
-    fn through_nftables(&self, table: &str, listing: &str) -> PortAccess {
-        let port = self.port;
-        let mut rules = Vec::new();
-        let mut entries = Vec::new();
-        let mut chain = None;
-        for line in listing.lines() {
-            match (chain, line.trim().strip_prefix("type filter hook ")) {
-                _ if !line.starts_with("\t\t") => chain = chain_name(line),
-                (Some(chain), Some(head)) if head.starts_with("input") || head.starts_with("prerouting") => {
-                    entries.push((chain, head.contains("policy drop")));
+            if access.as_ref().is_some_and(|access| access != closed || (is_for_all && !have_some_left)) {
+                return access;
+            }
+            if access.is_none() && matches!(rule.action, Action::Return | Action::Goto(_)) {
+                if is_for_all {
+                    return None;
                 }
-                (Some(chain), None) => rules.extend(self.nftables_rule(chain, line)),
-                _ => {}
+                have_some_left = true;
             }
         }
+        None
+    }
 
-        let access = |(chain, drops): (&str, bool)| {
-            let closed = PortAccess::Closed(match table {
-                nftables::FIREWALLD => {
-                    format!("firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload")
-                }
-                _ => format!("nft insert rule {table} {chain} tcp dport {port} accept"),
-            });
-            decide(&rules, chain, &closed, JUMPS_MAX).unwrap_or(if drops { closed } else { PortAccess::Open })
+    fn matched(&self, condition: &Condition) -> Matched {
+        match condition {
+            Condition::Is(values) => self.among(values),
+            Condition::IsNot(values) => self.among(values).others(),
+            Condition::Constant(holds) => Matched::all_if(*holds),
+            Condition::Unknown(_) => Matched::Several,
+        }
+    }
+
+    fn among(&self, values: &Values) -> Matched {
+        let widest = match values {
+            Values::Protocols(protocols) => Some(Matched::all_if(protocols.contains(&self.port.protocol))),
+            Values::Ports(ranges) => {
+                Some(Matched::all_if(ranges.iter().any(|range| range.contains(&self.port.number))))
+            }
+            Values::Sources(ranges) => ranges.iter().map(|range| self.by_source(*range)).max(),
+            Values::Destinations(ranges) => ranges.iter().map(|range| by_destination(*range)).max(),
+            Values::Interfaces(names) => names.iter().map(|name| self.by_interface(name)).max(),
         };
-        entries.into_iter().map(access).max().unwrap_or(PortAccess::Open)
+        widest.unwrap_or(Matched::Nobody)
     }
 
-    fn nftables_rule(&self, chain: &str, line: &str) -> Option<FilterRule> {
-        let words = shlex::split(line)?;
-        let words: Vec<&str> = words.iter().map(|word| word.trim_end_matches(',')).collect();
-        let mut rule = FilterRule::new(chain);
-        let mut rest = &words[..];
-        loop {
-            let matched;
-            (matched, rest) = match rest {
-                [] | ["comment", ..] => return None,
-                ["ct", "state", "vmap", map @ ..] if after_value("new", map).is_none() => return None,
-                [target @ ("accept" | "drop" | "reject" | "return"), ..] => {
-                    return Some(FilterRule { target: target.to_uppercase(), ..rule });
-                }
-                ["jump" | "goto", target, ..] => return Some(FilterRule { target: (*target).to_owned(), ..rule }),
-                ["vmap" | "queue", ..] => (Matched::Several, &["accept"][..]),
-                ["counter" | "log", after @ ..]
-                | ["prefix" | "level", _, after @ ..]
-                | ["iif" | "iifname", "!=", "lo", after @ ..] => (Matched::All, after),
-                ["udp" | "icmp" | "icmpv6", ..] | ["ct", "status", "dnat", ..] => return None,
-                ["ct", "state", after @ ..] => by_value(after, |state| Matched::all_if(state == "new")),
-                ["meta", "l4proto", after @ ..] | ["ip", "protocol", after @ ..] | ["ip6", "nexthdr", after @ ..] => {
-                    by_value(after, |protocol| Matched::all_if(["tcp", "6"].contains(&protocol)))
-                }
-                ["iif" | "iifname", after @ ..] => by_value(after, by_interface),
-                ["ip" | "ip6", "saddr", after @ ..] => by_value(after, |source| self.by_source(source)),
-                ["tcp" | "th", "dport", after @ ..] => {
-                    rule.names_port = true;
-                    by_value(after, |range| self.by_port(range))
-                }
-                [_, after @ ..] => (Matched::Several, after),
-            };
-            rule.matched = rule.matched.min(matched);
-        }
-    }
-
-    fn by_port(&self, range: &str) -> Matched {
-        let (first, last) = range.split_once([':', '-']).unwrap_or((range, range));
-        match (first.parse::<u16>(), last.parse::<u16>()) {
-            (Ok(first), Ok(last)) => Matched::all_if((first..=last).contains(&self.port)),
-            _ => Matched::Several,
-        }
-    }
-
-    fn by_source(&self, source: &str) -> Matched {
-        match source.parse::<IpNet>().or_else(|_| source.parse::<IpAddr>().map(IpNet::from)) {
-            Ok(range) if range.addr().is_loopback() || self.inner.iter().any(|inner| inner.contains(&range)) => {
+    fn by_source(&self, range: IpNet) -> Matched {
+        match self.clients {
+            Clients::Pods(pods) if pods.contains(&range) && pods != range => Matched::Several,
+            Clients::Pods(pods) => Matched::all_if(range.contains(&pods)),
+            Clients::Outside(inner)
+                if range.addr().is_loopback() || inner.iter().any(|inner| inner.contains(&range)) =>
+            {
                 Matched::Nobody
             }
-            Ok(range) if range.prefix_len() == range.max_prefix_len() => Matched::OneMachine,
-            _ => Matched::Several,
+            Clients::Outside(_) if range.prefix_len() == range.max_prefix_len() => Matched::OneMachine,
+            Clients::Outside(_) => Matched::Several,
+        }
+    }
+
+    fn by_interface(&self, name: &str) -> Matched {
+        match self.clients {
+            Clients::Pods(_) => Matched::all_if(
+                name.strip_suffix('*').map_or(name == crate::BRIDGE, |start| crate::BRIDGE.starts_with(start)),
+            ),
+            Clients::Outside(_) if INNER_INTERFACES.iter().any(|start| name.starts_with(start)) => Matched::Nobody,
+            Clients::Outside(_) => Matched::Several,
         }
     }
 }
 
-fn by_interface(name: &str) -> Matched {
-    if INNER_INTERFACES.iter().any(|start| name.starts_with(start)) { Matched::Nobody } else { Matched::Several }
+fn by_destination(range: IpNet) -> Matched {
+    if range.addr().is_loopback() || range.addr().is_multicast() { Matched::Nobody } else { Matched::Several }
 }
 
-fn widest(lists: &[&str], judge: impl Fn(&str) -> Matched) -> Matched {
-    lists.iter().flat_map(|list| list.split(',')).map(judge).max().unwrap_or(Matched::Several)
-}
-
-/// Judges the value or the set that `words` begin with, and returns the words after it.
-fn by_value<'a>(words: &'a [&'a str], judge: impl Fn(&str) -> Matched) -> (Matched, &'a [&'a str]) {
-    match (words, words.iter().position(|word| *word == "}")) {
-        (["{", ..], Some(end)) => (widest(&words[1..end], judge), &words[end + 1..]),
-        (["!=" | "!", _, after @ ..], _) => (Matched::Several, after),
-        ([value, after @ ..], _)
-            if value.starts_with(char::is_alphanumeric) && *value != "vmap" && after.first() != Some(&".") =>
-        {
-            (widest(&[*value], judge), after)
-        }
-        _ => (Matched::Several, words),
-    }
+fn names_port(rule: &Rule) -> bool {
+    rule.conditions.iter().any(|condition| matches!(condition, Condition::Is(Values::Ports(_))))
 }
 
 #[cfg(test)]
 mod tests {
+    use families::Family;
+
     use super::PortAccess::{Closed, Open, Restricted};
     use super::*;
+    use crate::firewall::iptables::IptablesFilter;
+    use crate::firewall::{iptables_input, nftables_input};
 
     const UFW: &str = "-P INPUT DROP
--A INPUT -s 10.42.0.0/16 -m comment --comment \"coracle pods\" -j ACCEPT
 -A INPUT -j ufw-before-input
 -A ufw-before-input -i lo -j ACCEPT
 -A ufw-before-input -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
@@ -272,44 +179,66 @@ mod tests {
 -A ufw-user-input -p tcp -m tcp --dport 6443 -j ACCEPT
 -A ufw-user-input";
 
+    /// The access to port 80 of a program on the machine, and to that of a pod.
+    fn access(filters: &[InputFilter]) -> [PortAccess; 2] {
+        let inner = ["10.42.0.0/15".parse().unwrap()];
+        let client = NewConnection { port: Port::tcp(80), clients: Clients::Outside(&inner) };
+        [client.through(filters), client.through(&Vec::from_iter(filters.iter().filter_map(InputFilter::for_pods)))]
+    }
+
     #[test]
     fn ufw_closes_what_no_rule_opens() {
-        let client = NewConnection { port: 80, inner: &["10.42.0.0/15".parse().unwrap()] };
         let closed = || Closed("ufw allow 80/tcp".to_owned());
         for (rule, expected) in [
-            ("-s 10.43.0.0/16", closed()),
-            ("-s 192.0.2.7/32", closed()),
-            ("-p udp -m udp --dport 80", closed()),
-            ("-p tcp -m tcp --dport 80", Open),
-            ("-p tcp -m multiport --dports 22,70:90", Open),
-            ("-p tcp -m tcp ! --dport 22", Open),
-            ("-s 192.0.2.0/24", Open),
-            ("-s 192.0.2.7/32 -p tcp -m tcp --dport 80", Restricted),
+            ("-s 10.43.0.0/16", [closed(), closed()]),
+            ("-s 192.0.2.7/32", [closed(), closed()]),
+            ("-p udp -m udp --dport 80", [closed(), closed()]),
+            ("-p tcp -m tcp --dport 80 -m comment --comment \"-j web\"", [Open, Open]),
+            ("-p tcp -m multiport --dports 22,70:90", [Open, Open]),
+            ("-p tcp -m tcp ! --dport 22", [Open, Open]),
+            ("-p tcp -m tcp --dport 80 --tcp-flags FIN,SYN,RST,ACK SYN -m limit --limit 5/sec", [Open, Open]),
+            ("-s 192.0.2.0/24", [Open, Open]),
+            ("-s 192.0.2.7/32 -p tcp -m tcp --dport 80", [Restricted, Restricted]),
+            ("-m set --match-set friends src", [Open, closed()]),
+            ("-m set ! --match-set foes src", [Open, Open]),
         ] {
             let filter = IptablesFilter::parse("iptables".to_owned(), false, &format!("{UFW} {rule} -j ACCEPT"));
-            assert_eq!(client.through_iptables(&filter), expected, "{rule}");
+            assert_eq!(access(iptables_input::read(&filter).as_slice()), expected, "{rule}");
         }
     }
 
     #[test]
     fn only_a_certain_drop_of_nftables_closes_a_port() {
-        let client = NewConnection { port: 80, inner: &[] };
-        let closed = || Closed("nft insert rule inet f in tcp dport 80 accept".to_owned());
-        for (policy, rule, expected) in [
-            ("drop", "iif \"lo\" accept", closed()),
-            ("drop", "ct state vmap { invalid : drop, established : accept }", closed()),
-            ("drop", "tcp dport { 22, 6443 } ct state new accept", closed()),
-            ("drop", "tcp dport { 22, 80 } counter accept", Open),
-            ("drop", "iifname vmap { \"lo\" : accept, \"eth0\" : jump outside }", Open),
-            ("drop", "meta l4proto != udp accept", Open),
-            ("drop", "tcp dport @open accept", Restricted),
-            ("accept", "tcp dport 1-1024 reject with tcp reset", closed()),
-            ("accept", "ip saddr @banned tcp dport 80 drop", Open),
-            ("accept", "tcp dport 80 limit rate over 10/second drop", Open),
-        ] {
-            let head = format!("type filter hook input priority filter; policy {policy};");
-            let listing = format!("table inet f {{\n\tchain in {{\n\t\t{head}\n\t\t{rule}\n\t}}\n}}\n");
-            assert_eq!(client.through_nftables("inet f", &listing), expected, "{rule}");
+        if !::netns::privileged_with_nftables() {
+            return;
         }
+        const OTHERS: &str = "set open { type inet_service; elements = { 80 }; };
+            set knocked { type ipv4_addr; flags timeout; }; chain web { tcp dport 80 accept; };";
+        let closed = || Closed("nft insert rule inet f in tcp dport 80 accept".to_owned());
+        ::netns::Space::new("inbound").within(|| {
+            for (policy, rule, expected) in [
+                ("drop", "iif \"lo\" accept", [closed(), closed()]),
+                ("drop", "ct state vmap { invalid : drop, established : accept }", [closed(), closed()]),
+                ("drop", "tcp dport { 22, 6443 } ct state new accept", [closed(), closed()]),
+                ("drop", "ip6 saddr != ::1 accept", [closed(), closed()]),
+                ("drop", "tcp dport { 22, 80 } counter accept", [Open, Open]),
+                ("drop", "tcp dport < 1024 tcp flags & (syn | ack) == syn accept", [Open, Open]),
+                ("drop", "iifname vmap { \"lo\" : accept, \"eth0\" : jump web }", [Open, Open]),
+                ("drop", "meta protocol vmap { ip : jump web, ip6 : drop }", [Open, Open]),
+                ("drop", "meta l4proto != udp accept", [Open, Open]),
+                ("drop", "tcp dport @open accept", [Open, Open]),
+                ("drop", "ip saddr @knocked tcp dport 80 accept", [Restricted, closed()]),
+                ("accept", "tcp dport 1-1024 reject with tcp reset", [closed(), closed()]),
+                ("accept", "ip saddr @knocked tcp dport 80 drop", [Open, Open]),
+                ("accept", "ip saddr != @knocked tcp dport 80 drop", [Open, closed()]),
+                ("accept", "tcp dport 80 limit rate over 10/second drop", [Open, Open]),
+                ("accept", "ct state new tcp flags & (fin | syn | rst | ack) != syn drop", [Open, Open]),
+                ("accept", "fib daddr . iif type != { local, broadcast } drop", [Open, Open]),
+            ] {
+                let chain = format!("chain in {{ type filter hook input priority 0; policy {policy}; {rule}; }};");
+                ::netns::run("nft", &["-f", "-"], &format!("flush ruleset\ntable inet f {{ {OTHERS} {chain} }}\n"));
+                assert_eq!(access(&nftables_input::read(&["inet f".to_owned()], Family::V4)), expected, "{rule}");
+            }
+        });
     }
 }

@@ -3,7 +3,7 @@
 use families::HasFamily as _;
 use ipnet::IpNet;
 
-use super::hook::{HOOKS, JUMPS_MAX, PacketEnd};
+use super::hook::{FROM_PODS, Hooks, JUMPS_MAX, Opening, PacketEnd, TO_PODS};
 use crate::program::answer;
 
 pub const FIREWALLD: &str = "inet firewalld";
@@ -19,7 +19,7 @@ pub fn foreign_tables() -> Vec<String> {
 }
 
 /// Without the elements of sets, of which block lists have very many.
-pub fn listing_of(table: &str) -> String {
+fn listing_of(table: &str) -> String {
     answer("nft", &["--terse", "--stateless", "list", "table", table]).unwrap_or_default()
 }
 
@@ -27,33 +27,48 @@ pub fn listing_of(table: &str) -> String {
 pub struct DroppingChain {
     /// With its family and table.
     pub name: String,
-    ends: &'static [PacketEnd],
+    openings: &'static [Opening],
 }
 
 impl DroppingChain {
     pub fn commands(&self, pods: IpNet) -> Vec<String> {
         let ip = nft::prefix(pods.family());
-        let field = |end: &PacketEnd| if *end == PacketEnd::Source { "saddr" } else { "daddr" };
-        self.ends.iter().map(|end| format!("nft insert rule {} {ip} {} {pods} accept", self.name, field(end))).collect()
+        let command = |opening: &Opening| {
+            let field = if opening.end == PacketEnd::Source { "saddr" } else { "daddr" };
+            let mark = if opening.needs_mark {
+                format!(" meta mark and {0:#x} == {0:#x}", nft::ADMITTED_MARK)
+            } else {
+                String::new()
+            };
+            format!("nft insert rule {} {ip} {field} {pods}{mark} accept", self.name)
+        };
+        self.openings.iter().map(command).collect()
     }
 }
 
 /// With `has_iptables`, that program's chains are left out.
-pub fn closed_chains(tables: &[String], pods: IpNet, bridge: &str, has_iptables: bool) -> Vec<DroppingChain> {
+pub fn closed_chains(
+    tables: &[String],
+    hooks: Hooks,
+    pods: IpNet,
+    bridge: &str,
+    has_iptables: bool,
+) -> Vec<DroppingChain> {
     let ip = nft::prefix(pods.family());
-    let of_iptables = HOOKS.map(|(hook, _)| format!("{ip} filter {}", hook.to_uppercase()));
+    let of_iptables = hooks.map(|(hook, _)| format!("{ip} filter {}", hook.to_uppercase()));
     let applies = |table: &&String| {
         *table != FIREWALLD && table.split_once(' ').is_some_and(|(family, _)| [ip, "inet"].contains(&family))
     };
     let closed = tables.iter().filter(applies).flat_map(|name| {
         let listing = listing_of(name);
-        FirewallTable { listing: &listing, pods, bridge }.closed_chains(name)
+        FirewallTable { listing: &listing, hooks, pods, bridge }.closed_chains(name)
     });
     closed.filter(|chain| !(has_iptables && of_iptables.contains(&chain.name))).collect()
 }
 
 struct FirewallTable<'a> {
     listing: &'a str,
+    hooks: Hooks,
     pods: IpNet,
     bridge: &'a str,
 }
@@ -62,12 +77,12 @@ impl FirewallTable<'_> {
     fn closed_chains(&self, table: &str) -> Vec<DroppingChain> {
         let closed = |chain: &str| {
             let head = self.lines_of(chain).find_map(|line| line.strip_prefix("type filter hook "))?;
-            let ends = match head.split(' ').next()? {
-                "prerouting" | "postrouting" => &[PacketEnd::Source, PacketEnd::Destination],
-                hook => HOOKS.iter().find(|(name, _)| *name == hook)?.1,
+            let openings = match head.split(' ').next()? {
+                "prerouting" | "postrouting" => &[FROM_PODS, TO_PODS],
+                hook => self.hooks.iter().find(|(name, _)| *name == hook)?.1,
             };
             let accepts = self.accepts(chain, JUMPS_MAX).unwrap_or(!head.contains("policy drop"));
-            (!accepts).then(|| DroppingChain { name: format!("{table} {chain}"), ends })
+            (!accepts).then(|| DroppingChain { name: format!("{table} {chain}"), openings })
         };
         self.listing.lines().filter_map(chain_name).filter_map(closed).collect()
     }
@@ -107,7 +122,7 @@ impl FirewallTable<'_> {
     }
 }
 
-pub fn chain_name(line: &str) -> Option<&str> {
+fn chain_name(line: &str) -> Option<&str> {
     line.strip_prefix("\tchain ")?.strip_suffix(" {")
 }
 
@@ -132,7 +147,7 @@ fn without_general_parts<'a>(rule: &'a [&'a str]) -> &'a [&'a str] {
 }
 
 /// The words after the value, list or set that they begin with, if that has `wanted`.
-pub fn after_value<'a>(wanted: &str, words: &'a [&'a str]) -> Option<&'a [&'a str]> {
+fn after_value<'a>(wanted: &str, words: &'a [&'a str]) -> Option<&'a [&'a str]> {
     let last = if *words.first()? == "{" { words.iter().position(|word| *word == "}")? } else { 0 };
     let (values, rest) = words.split_at(last + 1);
     values.iter().flat_map(|word| word.split(',')).any(|value| value == wanted).then_some(rest)
@@ -155,7 +170,7 @@ mod tests {
             return;
         }
         let pods = "10.42.0.0/16".parse().unwrap();
-        let closed = || closed_chains(&foreign_tables(), pods, "cni0", true);
+        let closed = || closed_chains(&foreign_tables(), crate::firewall::hook::FOR_NODE, pods, "cni0", true);
         ::netns::Space::new("firewall").within(|| {
             for (table, hook, rules, is_closed) in [
                 ("inet filter", "forward", "policy drop", true),

@@ -30,7 +30,7 @@ const VALUES: &str =
     etcd-s3-timeout=9m etcd-s3-retention=9 log-archive=true log-archive-interval=9s log-archive-retention=9h
     volume-backups=true volume-copy-rate=99Mi volume-copy-memory=1Gi node-monitor-grace-period=29s
     terminated-pod-gc-threshold=99 default-not-ready-toleration-seconds=91 default-unreachable-toleration-seconds=92
-    pod-mtu=1400 flannel-backend=host-gw embedded-registry=true scheduler-config=@scheduler disable-helm-controller=true
+    routed-networks=172.30.9.0/24 pod-mtu=1400 flannel-backend=host-gw embedded-registry=true scheduler-config=@scheduler disable-helm-controller=true
     helm-job-image=coracle.invalid/helm:walk disable=runtimes disable-on-agents=network-policy
     system-default-registry=coracle.invalid default-local-storage-path=/var/lib/coracle/walk";
 /// It excludes the flags of OIDC, so [`super::reach_all_servers`] sets it.

@@ -105,7 +105,6 @@ pub fn without_a_node() -> anyhow::Result<()> {
 
         let stranger = Host::start_with("stranger", 20, Families::V6)?;
         stranger.run(&format!("ip route add {pod} via {}", hosts[0].address))?;
-        eventually(|| fetch(&stranger, pod))?;
 
         hosts[1].kill()?;
         let said = hosts[0].coracle(&format!("settings set {WIREGUARD}"))?;
@@ -153,7 +152,10 @@ fn admits_only_members(node: &Host, member: &Host, pod: &str) -> anyhow::Result<
     let stranger = Host::start("stranger", 20)?;
     let mac = node.run("cat /sys/class/net/coracle.1/address")?;
     stranger.run(&format!("ip link add other up type vxlan id 1 remote {} dstport 8472", node.address))?;
-    stranger.run(&format!("ip route add {pod} dev other src {}", stranger.address))?;
+    // It poses as a pod, so that only the filter of VXLAN stands in its way.
+    stranger.run("ip address add 10.42.200.1/32 dev other")?;
+    node.run(&format!("ip route add 10.42.200.1 via {}", stranger.address))?;
+    stranger.run(&format!("ip route add {pod} dev other src 10.42.200.1"))?;
     stranger.run(&format!("ip neighbour add {pod} lladdr {} dev other", mac.trim()))?;
 
     // The control: without the filter, the pod answers.

@@ -194,7 +194,6 @@ fn services(net: Net) {
     // The route to Service addresses, which real nodes have through their default route.
     node.ip("route add default via 172.21.0.2 dev to-outside onlink src 172.21.0.1");
     node.forward();
-    node.set("ipv4/conf/all/route_localnet", "1");
     a.serve("a");
     b.serve("b");
 
@@ -224,8 +223,12 @@ fn services(net: Net) {
     assert_eq!(b.ask("10.43.0.9:80"), "a 10.98.0.3", "pod to pod keeps the source");
     assert_eq!(a.ask("10.43.0.9:80"), "a 10.98.0.1", "hairpin");
     assert_eq!(node.ask("10.43.0.9:80"), "a 10.98.0.1", "from the node");
+    if net.0 == Family::V4 {
+        node.nft(&nft::loopback::script(&table(net.0), ""));
+    }
     let on_loopback = if net.0 == Family::V4 { "a 10.98.0.1" } else { "refused" };
     assert_eq!(node.ask("127.0.0.1:30080"), on_loopback, "node port on loopback");
+    node.nft(&net.script(&[port(&["10.98.0.2"])]));
     assert_eq!(b.ask("10.43.0.9:81"), "refused", "another port of a cluster IP");
     assert_eq!(node.ask("10.43.0.9:81"), "refused", "another port of a cluster IP, from the node");
 
@@ -327,7 +330,6 @@ fn every_address(net: Net) {
     let node = Space::new(net, "every");
     let pod = Space::beside(&node, "ea", "10.98.0.2", "10.98.0.1");
     node.forward();
-    node.set("ipv4/conf/all/route_localnet", "1");
     pod.serve("pod");
     node.serve("node");
     let balanced = || PortRules {
@@ -341,6 +343,7 @@ fn every_address(net: Net) {
     let at = "172.22.0.1:8080";
     assert_eq!(vpn.ask(at), "pod 10.98.0.1", "an address that is newer than the rules");
     if net.0 == Family::V4 {
+        node.nft(&nft::loopback::script(&table(net.0), ""));
         assert_eq!(node.ask("127.0.0.1:8080"), "pod 10.98.0.1");
         assert_eq!(node.ask("127.0.0.53:8080"), "node 127.0.0.1");
     }

@@ -239,10 +239,10 @@ fn external_traffic_is_masqueraded_unless_it_stays_local() {
     assert!(chain(&rules, "external").unwrap().starts_with("jump mark-for-masquerade\ngoto service-"));
 
     let rules = ruleset(spec("Local"), &["10.42.0.1@here", "10.42.1.1@there"]);
-    assert!(chain(&rules, "external").unwrap().contains("\ngoto local-"));
+    assert!(chain(&rules, "external").unwrap().contains("\nfib saddr type != local goto local-"));
     assert!(chain(&rules, "local").unwrap().contains("dnat ip to 10.42.0.1:8080"));
     let rules = ruleset(spec("Local"), &["10.42.1.1@there"]);
-    assert!(chain(&rules, "external").unwrap().ends_with("\ndrop"));
+    assert!(chain(&rules, "external").unwrap().contains("\nfib saddr type != local drop\n"));
     assert_eq!(chain(&rules, "local"), None);
 }
 
