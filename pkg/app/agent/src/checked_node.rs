@@ -44,7 +44,7 @@ impl CheckedNode {
                 );
             }
             let options = &node.options;
-            crate::node_settings::check_pod_mtu(options, &node.network)?;
+            crate::node_settings::check_pod_network(options, &node.network)?;
             let kubelet = crate::node_settings::read(options, &node.data_dir)?;
             let cni = check_runtime(&kubelet.runtime).await?;
             if occasion.needs_programs() {

@@ -81,7 +81,7 @@ pub fn start_pods(
     };
     let firewall = host_firewall(node, services, informers.clone(), closed_ports);
     let pod_network = PodNetwork {
-        routed_networks: options.routed_networks.clone(),
+        routed_networks: IpNet::aggregate(&options.routed_networks),
         has_firewall_table: firewall.has_begun.subscribe(),
         node_name: node.name.clone(),
         bin_dir: cni.bin.clone(),

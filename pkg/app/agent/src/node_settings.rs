@@ -17,7 +17,10 @@ pub fn read(options: &NodeOptions, data_dir: &Path) -> anyhow::Result<kubelet::C
     crate::kubelet::configure(&name, options, data_dir, runtime)
 }
 
-pub fn check_pod_mtu(options: &NodeOptions, network: &config::NetworkOptions) -> anyhow::Result<()> {
+pub fn check_pod_network(options: &NodeOptions, network: &config::NetworkOptions) -> anyhow::Result<()> {
+    if options.flannel_backend() == "none" && !options.routed_networks.is_empty() {
+        bail!("--routed-networks: with --flannel-backend=none, your CNI plugin decides who reaches pods");
+    }
     let Some(mtu) = options.pod_mtu else { return Ok(()) };
     if options.flannel_backend() == "none" {
         bail!("--pod-mtu: with --flannel-backend=none, set the MTU in your CNI plugin");

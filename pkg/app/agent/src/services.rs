@@ -116,8 +116,10 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeCond
         ));
     }
 
-    let clients =
-        proxy::ClusterIpClients { bridge: cni::BRIDGE, routed_networks: node.options.routed_networks.clone() };
+    let clients = proxy::ClusterIpClients {
+        bridge: cni::BRIDGE,
+        routed_networks: ipnet::IpNet::aggregate(&node.options.routed_networks),
+    };
     let config = proxy::Config {
         cluster_ip_clients: (!node.has_other_plugin()).then_some(clients),
         api_endpoints: node.api_endpoints.subscribe(),

@@ -64,7 +64,8 @@ impl ApiBalancer {
         let rule = if targets.is_empty() {
             String::new()
         } else {
-            format!("{ip} daddr {address} tcp dport {port} dnat to {choice}")
+            // A client that this machine's firewall refuses stays here, where it meets that firewall.
+            format!("{ip} daddr {address} tcp dport {port} meta mark & {:#x} == 0 dnat to {choice}", nft::REFUSED_MARK)
         };
         format!(
             "add table {ip} coracle_spread

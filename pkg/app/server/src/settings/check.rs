@@ -19,7 +19,7 @@ use crate::{context, volume_copies};
 /// The part of [`control_plane`] that reads no policy.
 pub fn values(options: &ServerOptions) -> anyhow::Result<()> {
     options.network.check()?;
-    agent::node_settings::check_pod_mtu(&options.node, &options.network)?;
+    agent::node_settings::check_pod_network(&options.node, &options.network)?;
     options.store.timing()?;
     volume_copies::check(options)?;
     options.offsite.open()?;
