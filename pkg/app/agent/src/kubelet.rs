@@ -37,6 +37,7 @@ pub fn configure(
             || EarlierAddressFlags::read(data_dir, options, None)?.interface(options).is_some(),
         provider_id: options.provider_id.clone(),
     };
+    config.secrets.are_in_memory = true;
     config.images_dir = Some(agent.join("images"));
     config.static_pods_dir = options.pod_manifest_path.clone();
     config.node_labels = options.node_label.iter().map(|text| parse_label(text)).collect::<anyhow::Result<_>>()?;
@@ -96,8 +97,6 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let clients = to.tls.clients.clone();
     let tls = pki::tls::server_config(&to.tls.identity, to.tls.clients.roots().clone())?;
-    config.secrets =
-        kubelet::config::SecretStorage { are_in_memory: true, are_kept: !node.is_disabled("offline-secrets") };
     if node.is_server && !node.options.resources.has_reservation() {
         let capacity = MachineInfo::read(&config.root_dir).memory;
         config.reservations.kube.resources.memory = crate::server_memory::reserve(&node.data_dir, capacity)?;

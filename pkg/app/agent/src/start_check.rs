@@ -142,6 +142,7 @@ impl StartCheck {
             ensure!(*port == 0 || *port != options.kubelet_port, "--lb-server-port {port} is the --kubelet-port too");
             Ok(())
         });
+        self.require(crate::offline_secrets::check(node));
         let checked = CheckedNode::check(node, self.occasion).await;
         self.require(checked)
     }

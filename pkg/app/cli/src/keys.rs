@@ -4,12 +4,14 @@ use std::time::{Duration, Instant};
 
 use admin_api::paths::KEYS_PATH;
 use anyhow::{anyhow, bail, ensure};
-use client::raw;
+use client::{Api, raw};
 use config::joining::AdminOptions;
 use config::keys::{CertificateCommand, SecretsCommand};
 use config::store::StoreOutputFormat;
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::ListParams;
 use rotation::{ClusterFinding, Operation, Report, Request, ServerReport};
 use serde_json::{Value, json};
 
@@ -61,7 +63,12 @@ pub fn secrets(command: SecretsCommand) -> LocalBoxFuture<'static, anyhow::Resul
             SecretsCommand::Status { admin, require_encryption, output } => {
                 let report = settled_report(&admin).await?;
                 let is_on = answers(&report).any(|server| server.secrets_key.is_some());
-                status(report, output)?;
+                let mut finding = report.encryption();
+                match nodes(&admin).await {
+                    Ok(nodes) => finding.add(rotation::node_copies::judge(&nodes, is_on)),
+                    Err(error) => finding.problems.push(format!("The nodes were not checked: {error:#}.")),
+                }
+                status(&report, finding, output)?;
                 ensure!(is_on || !require_encryption, "--require-encryption: Secrets are not encrypted");
                 Ok(())
             }
@@ -73,6 +80,10 @@ pub fn secrets(command: SecretsCommand) -> LocalBoxFuture<'static, anyhow::Resul
 
 async fn report(admin: &AdminOptions) -> anyhow::Result<Report> {
     admin::get(admin, KEYS_PATH).await
+}
+
+async fn nodes(admin: &AdminOptions) -> anyhow::Result<Vec<Node>> {
+    Ok(Api::<Node>::all(admin::connect(admin).await?).list(&ListParams::default()).await?.items)
 }
 
 async fn settled_report(admin: &AdminOptions) -> anyhow::Result<Report> {
@@ -245,20 +256,20 @@ fn check(report: Report, output: StoreOutputFormat) -> anyhow::Result<()> {
     }
 }
 
-fn status(report: Report, output: StoreOutputFormat) -> anyhow::Result<()> {
+fn status(report: &Report, finding: ClusterFinding, output: StoreOutputFormat) -> anyhow::Result<()> {
     let current = |server: &ServerReport| {
         server.secrets_key.as_ref().and_then(|key| server.secrets.get(key)).copied().unwrap_or(0)
     };
     let all = |server: &ServerReport| server.secrets.values().sum::<usize>();
     if output == StoreOutputFormat::Json {
-        print_servers_as_json(&report, |server| {
+        print_servers_as_json(report, |server| {
             let key = server.secrets_key.as_deref();
             json!({ "key": key, "isKeyFromFile": server.is_key_from_file, "secrets": all(server), "secretsWithKey": current(server) })
         });
-        return conclude(ClusterFinding { notes: Vec::new(), ..report.encryption() });
+        return conclude(ClusterFinding { notes: Vec::new(), ..finding });
     }
 
-    print_servers(&report, ["KEY", "KEPT IN", "SECRETS WITH THIS KEY"], |server| {
+    print_servers(report, ["KEY", "KEPT IN", "SECRETS WITH THIS KEY"], |server| {
         let place = match (&server.secrets_key, server.is_key_from_file) {
             (None, _) => "-",
             (_, true) => "key file",
@@ -270,7 +281,7 @@ fn status(report: Report, output: StoreOutputFormat) -> anyhow::Result<()> {
             format!("{} of {}", current(server), all(server)),
         ]]
     });
-    conclude(report.encryption())
+    conclude(finding)
 }
 
 fn conclude(ClusterFinding { notes, problems }: ClusterFinding) -> anyhow::Result<()> {

@@ -35,8 +35,8 @@ pub struct AgentOptions {
     /// IP address for the kubelet API to listen on
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED), help_heading = "Node")]
     pub bind_address: IpAddr,
-    /// Packaged components to leave out: dns, proxy, network-policy, peer-checks (this node avoids machines that it cannot reach),
-    /// offline-secrets (this node keeps its pods' Secrets on disk, for a boot without a server). The parts of servers are accepted, so that both can share a file
+    /// Packaged components to leave out: dns, proxy, network-policy, peer-checks (this node avoids machines that it cannot reach).
+    /// The parts of servers are accepted, so that both can share a file
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = crate::PARTS, help_heading = "Parts")]
     pub disable: Vec<String>,
     /// Only servers use it. Agents of 0.3.0 accepted it, and their command lines must still start

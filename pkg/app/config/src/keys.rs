@@ -53,7 +53,8 @@ pub struct SecretsArguments {
 
 #[derive(Debug, Subcommand)]
 pub enum SecretsCommand {
-    /// Check that every server has all Secrets only with the current key; fails if one has not, or does not answer
+    /// Check that every server has all Secrets only with the current key, and show which nodes keep copies; fails if a
+    /// machine may have one in plain text, or a server does not answer
     Status {
         #[command(flatten)]
         admin: AdminOptions,

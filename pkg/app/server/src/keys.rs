@@ -36,11 +36,11 @@ pub fn check_secrets(context: &ServerContext, storage: &Storage) -> anyhow::Resu
     Ok(())
 }
 
-/// Writes the files that have a certificate or the hash of a CA.
+/// Writes the files that have a certificate or the hash of a CA, and the copies of Secrets that lack the store's key.
 fn write_files(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
     kubeconfig::write(options, pki)?;
     pki::join_token(&options.common.data_dir.join(TOKEN_FILE), "server", &pki.server_ca().cert_pem(), None)?;
-    Ok(())
+    agent::offline_secrets::keep_only_encrypted(&options.common.data_dir, &pki.secret_keys())
 }
 
 pub fn rotations(context: &ServerContext, storage: Storage) -> Rotations {

@@ -175,7 +175,8 @@ impl RunningServer<'_> {
         }
         self.start_gateway();
         moves::start(self.context, self.node, self.storage, shutdown);
-        let Some(checked) = node else { return Ok(()) };
+        let Some(mut checked) = node else { return Ok(()) };
+        checked.kubelet.secrets.on_disk = agent::offline_secrets::of_server(self.node, self.context.pki.secret_keys());
         kubelet_routes::connect_node(self.server.config(), self.node);
         let own_api =
             client::ServerList::new(&crate::kubeconfig::local_address(&self.context.options).to_string(), None);

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use component_base::durable::write_private;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::authority::fingerprint;
 use crate::error::Error;
+use crate::file::read_private;
 
 const ID_LEN: usize = 8;
 
@@ -54,6 +56,21 @@ impl SecretKey {
 
     pub fn id(&self) -> &str {
         &self.id
+    }
+
+    /// The key in a file of this machine alone. It is generated if the file is missing.
+    pub fn load_or_create(path: &Path) -> Result<Self, Error> {
+        if let Some(bytes) = read_private(path)? {
+            return Self::parse(String::from_utf8_lossy(&bytes).trim()).map_err(|error| Error::Unreadable {
+                path: path.to_owned(),
+                what: "key",
+                why: error.to_string(),
+                remedy: "delete it",
+            });
+        }
+        let key = Self::generate()?;
+        write_private(path, key.to_base64().as_bytes())?;
+        Ok(key)
     }
 
     /// Reads an administrator's file: one key on each line, the newest last.

@@ -12,6 +12,7 @@ mod agents;
 pub mod certificate_problems;
 mod inspection;
 mod key_file;
+pub mod node_copies;
 pub mod old_tokens;
 mod server;
 mod status;

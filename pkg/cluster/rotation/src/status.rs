@@ -2,6 +2,11 @@
 
 use crate::{Report, ServerInspection, ServerReport};
 
+const ENCRYPTED: &str = "All Secrets in the store are encrypted.";
+const KEY_BESIDE_STORE: &str =
+    "The key is beside the store and in its snapshots, so it does not protect a stolen disk.";
+const KEY_IN_FILE: &str =
+    "The key is only in the key file. It protects a stolen disk if that file is on other storage.";
 const FINISH: &str = "`coracle secrets-encrypt enable` finishes the work.";
 
 /// The result of a check of all servers.
@@ -10,6 +15,13 @@ pub struct ClusterFinding {
     pub notes: Vec<String>,
     /// If there is one, the check has failed.
     pub problems: Vec<String>,
+}
+
+impl ClusterFinding {
+    pub fn add(&mut self, other: Self) {
+        self.notes.extend(other.notes);
+        self.problems.extend(other.problems);
+    }
 }
 
 impl Report {
@@ -38,7 +50,9 @@ impl Report {
             finding.problems.extend(unfinished.into_iter().chain([FINISH.to_owned()]));
         }
         if finding.problems.is_empty() {
-            finding.notes.push("All Secrets are encrypted.".to_owned());
+            let is_from_file = answered.iter().all(|(_, server)| server.is_key_from_file);
+            let key = if is_from_file { KEY_IN_FILE } else { KEY_BESIDE_STORE };
+            finding.notes.extend([ENCRYPTED, key].map(str::to_owned));
         }
         finding.notes.extend(answered.iter().flat_map(|(name, server)| leftovers(name, server)));
         finding
@@ -154,7 +168,7 @@ mod tests {
 
     #[test]
     fn an_unused_key_and_an_old_directory_are_mentioned() {
-        assert_eq!(beside_a_clean_one(Ok(clean())).notes, ["All Secrets are encrypted."]);
+        assert_eq!(beside_a_clean_one(Ok(clean())).notes, [ENCRYPTED, KEY_BESIDE_STORE]);
         let previous_keys = vec!["old".to_owned()];
         let old_directories = vec!["/data/server-old-1".into()];
         let ClusterFinding { notes, problems } = beside_a_clean_one(Ok(inspected(ServerInspection {
@@ -163,6 +177,6 @@ mod tests {
             ..ServerInspection::default()
         })));
         assert!(problems.is_empty(), "{problems:?}");
-        assert!(notes[1].contains("earlier key old") && notes[2].contains("/data/server-old-1"), "{notes:?}");
+        assert!(notes[2].contains("earlier key old") && notes[3].contains("/data/server-old-1"), "{notes:?}");
     }
 }

@@ -186,7 +186,7 @@ impl<'a> RotationRun<'a> {
 
     async fn encrypt_and_erase(&self, is_erased: fn(&ServerInspection) -> bool) -> Result<(), Error> {
         self.server.storage.encrypt_anew().await?;
-        (self.done)("all Secrets are encrypted with it");
+        (self.done)("all Secrets in the store are encrypted with it");
         self.tell_all(&PeerMessage::EraseHistory).await?;
         let inspections = self.server.inspections().await?.into_iter();
         let behind: Vec<String> = inspections.filter(|(_, found)| !is_erased(found)).map(|(name, _)| name).collect();

@@ -3,11 +3,12 @@
 //! reboot.
 //!
 //! Each pod has a file `<uid>.json` and a directory `<uid>` with its ConfigMaps, Secrets, tokens and Service variables.
-//! Only root can read them.
+//! Only root can read them. Secrets and tokens are encrypted, and stored only if the node has a key for them.
 //!
 //! A write does not wait for the disk. [`Checkpoint::keep_flushed`] follows it at once, and a container starts only after
 //! [`Checkpoint::flush`].
 
+mod secret_files;
 mod unsynced;
 
 use std::collections::HashSet;
@@ -19,12 +20,15 @@ use std::time::Duration;
 
 use component_base::durable;
 use k8s_openapi::api::core::v1::Pod;
+use pki::SecretKeys;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::pod::{PodExt as _, is_safe_name};
 use crate::warn_once;
 use apimachinery::json;
+use secret_files::is_secret;
+pub use secret_files::{CopyKeys, keep_only_encrypted};
 use unsynced::UnsyncedPaths;
 
 /// How long a pod with stored copies of its objects waits for the server after its start.
@@ -36,30 +40,21 @@ pub const DIRECTORY: &str = "checkpoints";
 /// The directory of all pods.
 pub struct Checkpoint {
     directory: PathBuf,
-    keeps_secrets: bool,
+    keys: SecretKeys,
     unsynced: Arc<UnsyncedPaths>,
 }
 
 impl Checkpoint {
-    pub fn open(directory: PathBuf) -> std::io::Result<Self> {
+    /// `keys` encrypt the Secrets and tokens. Copies that they cannot read are deleted.
+    pub fn open(directory: PathBuf, keys: SecretKeys) -> std::io::Result<Self> {
         make_private(&directory)?;
+        keep_only_encrypted(&directory, &keys)?;
+        let turn = secret_files::CHANGING.lock();
         remove_temporary_files(&directory);
+        drop(turn);
         let unsynced = Arc::<UnsyncedPaths>::default();
         unsynced.add(&directory);
-        Ok(Self { directory, keeps_secrets: true, unsynced })
-    }
-
-    /// Stores no Secrets and tokens, and removes those of earlier runs.
-    pub fn without_secrets(self) -> std::io::Result<Self> {
-        for pod in fs::read_dir(&self.directory)? {
-            for file in fs::read_dir(pod?.path()).into_iter().flatten() {
-                let file = file?;
-                if is_secret(&file.file_name().to_string_lossy()) {
-                    fs::remove_file(file.path())?;
-                }
-            }
-        }
-        Ok(Self { keeps_secrets: false, ..self })
+        Ok(Self { directory, keys, unsynced })
     }
 
     fn path(&self, uid: &str) -> PathBuf {
@@ -110,6 +105,7 @@ impl Checkpoint {
     pub fn remove(&self, uid: &str) {
         if is_safe_name(uid) {
             let was_saved = fs::remove_file(self.path(uid)).is_ok();
+            let _turn = secret_files::CHANGING.lock();
             let _ = fs::remove_dir_all(self.directory.join(uid));
             if was_saved {
                 self.unsynced.add(&self.path(uid));
@@ -140,7 +136,7 @@ impl Checkpoint {
     pub fn of(&self, uid: &str) -> Option<PodObjectCheckpoint> {
         is_safe_name(uid).then(|| PodObjectCheckpoint {
             directory: self.directory.join(uid),
-            keeps_secrets: self.keeps_secrets,
+            keys: self.keys.clone(),
             unsynced: self.unsynced.clone(),
         })
     }
@@ -150,18 +146,18 @@ impl Checkpoint {
 #[derive(Clone, Debug)]
 pub struct PodObjectCheckpoint {
     directory: PathBuf,
-    keeps_secrets: bool,
+    keys: SecretKeys,
     unsynced: Arc<UnsyncedPaths>,
 }
 
 impl PodObjectCheckpoint {
     /// Stores `value` under a name that is unique for the pod. Unchanged values are not written again.
     pub fn keep<T: Serialize>(&self, name: &str, value: &T) {
-        if !is_safe_name(name) || (!self.keeps_secrets && is_secret(name)) {
+        if !is_safe_name(name) || (is_secret(name) && self.keys.active().is_none()) {
             return;
         }
         let is_first = !self.directory.exists();
-        let kept = make_private(&self.directory).and_then(|()| write_unsynced(&self.path(name), value, &self.unsynced));
+        let kept = make_private(&self.directory).and_then(|()| self.write(name, value));
         if is_first {
             self.unsynced.add(&self.directory);
         }
@@ -170,24 +166,33 @@ impl PodObjectCheckpoint {
         }
     }
 
+    fn write<T: Serialize>(&self, name: &str, value: &T) -> std::io::Result<()> {
+        let path = self.path(name);
+        if !is_secret(name) {
+            return write_unsynced(&path, value, &self.unsynced);
+        }
+        if secret_files::write_changed(&path, &text_of(value)?, &self.keys)? {
+            self.unsynced.add(&path);
+        }
+        Ok(())
+    }
+
     pub fn recall<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
-        if is_safe_name(name) { read(&self.path(name)) } else { None }
+        let path = is_safe_name(name).then(|| self.path(name))?;
+        if is_secret(name) { json::from_slice(&secret_files::read(&path, &self.keys)?).ok() } else { read(&path) }
     }
 
     fn path(&self, name: &str) -> PathBuf {
+        let extension = if is_secret(name) { secret_files::EXTENSION } else { "json" };
         // A file's name has at most 255 bytes, and an object's name alone may have 253.
         if name.len() > 250 {
-            return self.directory.join(format!("{name:.40}-{}.json", pki::fingerprint(name.as_bytes())));
+            return self.directory.join(format!("{name:.40}-{}.{extension}", pki::fingerprint(name.as_bytes())));
         }
-        self.directory.join(format!("{name}.json"))
+        self.directory.join(format!("{name}.{extension}"))
     }
 }
 
-fn is_secret(name: &str) -> bool {
-    name.starts_with("secret-") || name.starts_with("token-")
-}
-
-/// Removes the leftovers of writes that a crash interrupted, which may hold Secrets. Nothing may write meanwhile.
+/// Removes the leftovers of writes that a crash interrupted. Nothing may write meanwhile.
 pub fn remove_temporary_files(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -206,10 +211,13 @@ fn make_private(directory: &Path) -> std::io::Result<()> {
     fs::set_permissions(directory, fs::Permissions::from_mode(0o700))
 }
 
+fn text_of<T: Serialize>(value: &T) -> std::io::Result<Vec<u8>> {
+    Ok(serde_json::to_vec(&json::to_value(value)?)?)
+}
+
 /// The value as JSON, unless the file already has this content.
 fn changed_text<T: Serialize>(path: &Path, value: &T) -> std::io::Result<Option<Vec<u8>>> {
-    let text = serde_json::to_vec(&json::to_value(value)?)?;
-    Ok(Some(text).filter(|text| !fs::read(path).is_ok_and(|before| before == *text)))
+    Ok(Some(text_of(value)?).filter(|text| !fs::read(path).is_ok_and(|before| before == *text)))
 }
 
 /// Replaces the file atomically and waits for the disk, unless it already has this content.
@@ -245,6 +253,12 @@ mod tests {
         serde_json::from_value(pod).expect("a pod")
     }
 
+    fn keys() -> SecretKeys {
+        let keys = SecretKeys::default();
+        keys.set(pki::SecretKey::generate().ok(), Vec::new());
+        keys
+    }
+
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).expect("it is there").permissions().mode() & 0o777
     }
@@ -252,7 +266,7 @@ mod tests {
     #[test]
     fn pods_are_saved_and_forgotten() {
         let directory = tempfile::tempdir().expect("a directory");
-        let checkpoint = Checkpoint::open(directory.path().join("c")).expect("opened");
+        let checkpoint = Checkpoint::open(directory.path().join("c"), keys()).expect("opened");
         checkpoint.save(&pod("Running"));
         let loaded = checkpoint.load();
         assert_eq!(loaded.first().map(|p| p.name().to_owned()).as_deref(), Some("p"));
@@ -264,7 +278,7 @@ mod tests {
     #[test]
     fn a_pod_that_ended_does_not_run_again() {
         let directory = tempfile::tempdir().expect("a directory");
-        let checkpoint = Checkpoint::open(directory.path().join("c")).expect("opened");
+        let checkpoint = Checkpoint::open(directory.path().join("c"), keys()).expect("opened");
         checkpoint.save(&pod("Running"));
         checkpoint.save(&pod("Failed"));
         assert!(checkpoint.load().is_empty());
@@ -287,7 +301,7 @@ mod tests {
     #[test]
     fn what_a_pod_was_given_is_for_the_owner_alone_and_goes_with_it() {
         let directory = tempfile::tempdir().expect("a directory");
-        let checkpoint = Checkpoint::open(directory.path().join("c")).expect("opened");
+        let checkpoint = Checkpoint::open(directory.path().join("c"), keys()).expect("opened");
         checkpoint.save(&pod("Running"));
         let given = checkpoint.of("u").expect("a safe name");
         assert_eq!(given.recall::<String>("secret-s"), None);
@@ -296,7 +310,7 @@ mod tests {
         assert_eq!(given.recall::<String>("secret-s").as_deref(), Some("second"));
         assert_eq!(mode(&directory.path().join("c/u.json")), 0o600);
         assert_eq!(mode(&directory.path().join("c/u")), 0o700);
-        assert_eq!(mode(&directory.path().join("c/u/secret-s.json")), 0o600);
+        assert_eq!(mode(&directory.path().join("c/u/secret-s.enc")), 0o600);
         given.keep("../out", &"no");
         assert!(!directory.path().join("c/out.json").exists());
         checkpoint.remove("u");
@@ -304,32 +318,17 @@ mod tests {
         assert!(checkpoint.of("..").is_none());
     }
 
-    #[test]
-    fn secrets_can_stay_off_the_disk() {
-        let directory = tempfile::tempdir().unwrap();
-        let open = || Checkpoint::open(directory.path().into()).unwrap();
-        let names = ["secret-a", "token-1", "configmap-a"];
-        let kept = |given: &PodObjectCheckpoint| names.map(|name| given.recall::<String>(name).is_some());
-        let before = open().of("pod").unwrap();
-        names.iter().for_each(|name| before.keep(name, &"text"));
-        assert_eq!(kept(&before), [true; 3]);
-
-        let after = open().without_secrets().unwrap().of("pod").unwrap();
-        assert_eq!(kept(&after), [false, false, true]);
-        names.iter().for_each(|name| after.keep(name, &"text"));
-        assert_eq!(kept(&after), [false, false, true]);
-    }
-
     #[tokio::test]
     async fn every_change_is_flushed_once() {
         let directory = tempfile::tempdir().unwrap();
-        let checkpoint = Checkpoint::open(directory.path().into()).unwrap();
+        let checkpoint = Checkpoint::open(directory.path().into(), keys()).unwrap();
         let save = || {
             checkpoint.save(&pod("Running"));
             checkpoint.of("u").unwrap().keep("services", &1);
+            checkpoint.of("u").unwrap().keep("token-1", &1);
         };
         let steps: [(&dyn Fn(), &[&str]); 4] = [
-            (&save, &["", "u", "u/services.json", "u.json"]),
+            (&save, &["", "u", "u/services.json", "u/token-1.enc", "u.json"]),
             (&save, &[]),
             (&|| checkpoint.remove("u"), &["", "u.json"]),
             (&|| checkpoint.remove("u"), &[]),
@@ -347,7 +346,7 @@ mod tests {
     #[test]
     fn objects_with_the_longest_names_are_kept() {
         let directory = tempfile::tempdir().unwrap();
-        let given = Checkpoint::open(directory.path().into()).unwrap().of("u").unwrap();
+        let given = Checkpoint::open(directory.path().into(), keys()).unwrap().of("u").unwrap();
         let name = |number: u8| format!("secret-{number:0>253}");
         (1..3).for_each(|number| given.keep(&name(number), &number));
         assert_eq!([given.recall(&name(1)), given.recall(&name(2))], [Some(1), Some(2)]);
@@ -359,7 +358,7 @@ mod tests {
         fs::create_dir(directory.path().join("uid")).unwrap();
         let files = ["uid.json", ".uid.json.1.tmp", "uid/.secret-a.json.1.tmp"].map(|name| directory.path().join(name));
         files.iter().for_each(|file| fs::write(file, "").unwrap());
-        Checkpoint::open(directory.path().to_owned()).unwrap();
+        Checkpoint::open(directory.path().to_owned(), keys()).unwrap();
         assert_eq!(files.map(|file| file.exists()), [true, false, false]);
     }
 }

@@ -107,6 +107,18 @@ impl PodObjects {
         }
     }
 
+    /// Stores the pod's Secrets as they are now. Those for variables and pulls are read only when a container starts, so a
+    /// running pod would otherwise lack their copies on a node that has just begun to keep some.
+    pub fn keep_secrets(&self, namespace: &str) {
+        let Some(given) = &self.given else { return };
+        for ((kind, name), watch) in self.held.lock().iter() {
+            let informer = watch.informer.downcast_ref::<Informer<Secret>>();
+            if let Some(secret) = informer.and_then(|informer| informer.store().get(namespace, name)) {
+                given.keep(&kind.file(name), &*secret);
+            }
+        }
+    }
+
     pub async fn config_map(
         &self,
         namespace: &str,

@@ -22,12 +22,12 @@ pub use crate::sysctls::SysctlPattern;
 pub use crate::thresholds::{EvictionThresholds, PerSignal, ThresholdAmount, ThresholdAmountError, ThresholdError};
 
 /// Where the node has the Secrets and tokens of its pods.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SecretStorage {
     /// Their volumes are tmpfs mounts, which needs root.
     pub are_in_memory: bool,
-    /// Copies on disk let pods start after a reboot without a server.
-    pub are_kept: bool,
+    /// Encrypted copies on disk let pods start after a reboot without a server.
+    pub on_disk: kubelet_base::checkpoint::CopyKeys,
 }
 
 /// The node's relation to a cloud controller manager.
@@ -211,7 +211,7 @@ impl Config {
             node_labels: BTreeMap::new(),
             node_taints: Vec::new(),
             max_pods: 110,
-            secrets: SecretStorage { are_in_memory: false, are_kept: true },
+            secrets: SecretStorage::default(),
             pod_pids_max: None,
             server: None,
             timings: Timings::default(),

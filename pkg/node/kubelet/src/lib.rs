@@ -188,8 +188,8 @@ fn build(
         config.client.clone().map(|client| client::Recorder::new(client, "kubelet", &config.node_name, shutdown));
     let events = events::KubeletEventRecorder::new(recorder, &config.node_name);
     let machine = kubelet_base::machine::MachineInfo::read(&config.root_dir);
-    let checkpoint = checkpoint::Checkpoint::open(config.root_dir.join(checkpoint::DIRECTORY))
-        .and_then(|all| if config.secrets.are_kept { Ok(all) } else { all.without_secrets() })
+    let keys = config.secrets.on_disk.keys.clone();
+    let checkpoint = checkpoint::Checkpoint::open(config.root_dir.join(checkpoint::DIRECTORY), keys)
         .map_err(io("creating the checkpoint directory"))?;
     let node_ip = config.node_ips.first().map_or_else(|| "127.0.0.1".to_owned(), ToString::to_string);
     let node_scope = client::WatchScope::object("", &config.node_name);

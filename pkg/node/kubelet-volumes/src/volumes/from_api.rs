@@ -1,11 +1,16 @@
 //! Volumes with files from the API: ConfigMaps, Secrets, fields of the pod, and projections of these.
 
+use std::path::Path;
+
 use async_trait::async_trait;
+use component_base::cleanup::remove_tree;
 use k8s_openapi::api::core::v1::Volume;
 
 use super::empty_dir::mount_memory;
 use super::ownership::FsGroup;
-use super::{MountedVolume, SetUpRequest, VolumeFailure, VolumePlugin, VolumeSpec, atomic_writer, io_error, payload};
+use super::{
+    MountedVolume, SetUpRequest, VolumeError, VolumeFailure, VolumePlugin, VolumeSpec, atomic_writer, io_error, payload,
+};
 
 /// A type of volume with files from the API.
 pub struct ApiVolumeType {
@@ -35,12 +40,21 @@ impl VolumePlugin for FromApi {
     async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
         let payload = payload::collect(request.context, request.spec.volume).await?;
         let group = FsGroup::of(request.context.pod, true);
-        // Running containers of an older version see the directory on disk, and would not see a mount above it.
-        let is_unused = || std::fs::read_dir(&request.directory).map_or(true, |mut files| files.next().is_none());
-        if request.context.plugins.has_secrets_in_memory && request.spec.volume.config_map.is_none() && is_unused() {
-            mount_memory(&request.directory, "tmpfs", "mode=1777".to_owned())?;
+        if request.context.plugins.has_secrets_in_memory && request.spec.volume.config_map.is_none() {
+            hold_in_memory(&request.directory)?;
         }
         atomic_writer::write(&request.directory, &payload.files, group).map_err(io_error("writing the volume"))?;
         Ok(MountedVolume { path: request.directory.clone(), read_only: true, renew_at: payload.renew_at })
     }
+}
+
+/// Makes the directory a tmpfs, or fails. Files that are on the disk there are deleted, since a mount would only hide them.
+fn hold_in_memory(directory: &Path) -> Result<(), VolumeError> {
+    const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+    if !rustix::fs::statfs(directory).is_ok_and(|system| system.f_type == TMPFS_MAGIC) {
+        remove_tree(directory).map_err(io_error("removing the volume's files from the disk"))?;
+    } else if atomic_writer::is_whole(directory) {
+        return Ok(());
+    }
+    mount_memory(directory, "tmpfs", "mode=1777".to_owned())
 }

@@ -78,7 +78,7 @@ pub async fn compute(kubelet: &Arc<Kubelet>, known: &ReportedConditions) -> api:
         daemon_endpoints: config.server.as_ref().map(|server| api::NodeDaemonEndpoints {
             kubelet_endpoint: Some(api::DaemonEndpoint { port: i32::from(server.port) }),
         }),
-        declared_features: Some(apimachinery::node_features::ALL.map(str::to_owned).to_vec()),
+        declared_features: Some(apimachinery::node_features::declared(config.secrets.on_disk.copies)),
         features,
         images: Some(images),
         node_info: Some(api::NodeSystemInfo {

@@ -36,6 +36,7 @@ impl PodWorker {
             self.admitted = true;
             self.objects.prefetch(pod);
         }
+        self.objects.keep_secrets(pod.namespace());
         if self.deadline_passed(pod) {
             let message = "Pod was active on the node longer than the specified deadline".to_owned();
             self.kubelet.events.pod(pod, Normal, reason::DEADLINE, &message);

@@ -353,6 +353,7 @@ async fn a_pod_that_was_given_everything_starts_with_no_server_in_reach() {
     };
     for missing in [None, Some("configmap-kube-root-ca.crt"), Some("secret-s"), Some("services"), Some("token")] {
         let bench = Bench::with(Some(client::Client::new(silent, "default")));
+        bench.kubelet.config.secrets.on_disk.keys.set(pki::SecretKey::generate().ok(), Vec::new());
         let kept = bench.kubelet.given("u7").expect("a checkpoint");
         for (name, value) in given().iter().filter(|(name, _)| Some(*name) != missing) {
             let token = kubelet_volumes::volumes::tokens::file_of("u7/default//3600");
