@@ -19,7 +19,8 @@ pub fn an_agent_returns() -> anyhow::Result<()> {
             let address = k.run(&format!("get node {} -o 'jsonpath={{.status.addresses[0].address}}'", host.name))?;
             ensure!(address == host.address, "{} is at {address}", host.name);
         }
-        k.run(r#"run web --image=coracle.invalid/web:v1 --overrides '{"spec":{"nodeName":"agent-1"}}'"#)?;
+        let spec = r#"{"spec":{"nodeName":"agent-1","automountServiceAccountToken":false}}"#;
+        k.run(&format!("run web --image=coracle.invalid/web:v1 --overrides '{spec}'"))?;
         k.run("wait --for=condition=Ready pod/web")?;
         let seconds = k.run("get pod web -o 'jsonpath={.spec.tolerations[*].tolerationSeconds}'")?;
         ensure!(seconds == "200 100", "the tolerations last {seconds:?}");

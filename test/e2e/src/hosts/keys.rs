@@ -86,7 +86,7 @@ fn interrupted(hosts: &mut [Host]) -> anyhow::Result<()> {
     hosts[1].relaunch()?;
     eventually(|| hosts[1].coracle("secrets-encrypt rotate-keys"))?;
     let status = hosts[2].coracle("secrets-encrypt status")?;
-    ensure!(status.contains("All Secrets are encrypted"), "{status}");
+    ensure!(status.contains("All Secrets in the store are encrypted"), "{status}");
     for server in &hosts[..SERVERS] {
         ensure!(read(server)? == before, "{} has other Secrets", server.name);
     }

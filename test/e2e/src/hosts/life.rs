@@ -96,9 +96,11 @@ spec:
     volumeMounts: [{name: settings, mountPath: /settings}]
 ";
 
-/// The agent's host boots while no server is available. Its pods start from local copies.
+/// The agent's host boots while no server is available. With `offline-secrets`, its pods start from local copies.
 pub(super) fn an_agent_starts_alone(hosts: &mut [Host]) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;
+    hosts[1].terminate()?;
+    hosts[1].launch(&format!("{} --offline-secrets", hosts[1].launched()))?;
     k.run("get serviceaccount default")?;
     k.apply(ACCOUNTED)?;
     k.run("wait --for=condition=Ready pod/accounted")?;

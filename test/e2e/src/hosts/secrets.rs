@@ -56,7 +56,7 @@ fn has_plain_secrets(server: &Host) -> bool {
 /// The ID of the key, after a check that all servers have it and no other.
 fn only_key(servers: &[Host]) -> anyhow::Result<String> {
     let status = servers[0].coracle("secrets-encrypt status")?;
-    ensure!(status.ends_with("All Secrets are encrypted."), "{status}");
+    ensure!(status.contains("All Secrets in the store are encrypted."), "{status}");
     let ids = servers.iter().map(key_ids).collect::<anyhow::Result<Vec<_>>>()?;
     ensure!(ids.iter().all(|of_one| of_one.len() == 1 && *of_one == ids[0]), "the keys are {ids:?}");
     Ok(ids[0][0].clone())

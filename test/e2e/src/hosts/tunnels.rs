@@ -186,9 +186,9 @@ fn join(hosts: &mut [Host], balancer: &Host) -> anyhow::Result<()> {
 /// Each pod has the name of its node.
 pub fn run_pods(k: &Kubectl, nodes: &[&str]) -> anyhow::Result<()> {
     for node in nodes {
-        k.run(&format!(
-            r#"run {node} --image=coracle.invalid/web:v1 '--overrides={{"spec":{{"nodeName":"{node}"}}}}'"#
-        ))?;
+        // Without a token, it also starts on an agent that reaches no server.
+        let spec = format!(r#"{{"spec":{{"nodeName":"{node}","automountServiceAccountToken":false}}}}"#);
+        k.run(&format!("run {node} --image=coracle.invalid/web:v1 '--overrides={spec}'"))?;
     }
     for pod in nodes {
         k.until(&format!("get pod {pod} -o jsonpath={{.status.phase}}"), |phase| phase == "Running")?;

@@ -23,7 +23,9 @@ pub fn start_device(host: &Host) -> anyhow::Result<()> {
 /// Starts a pod with the name of its node, and returns its addresses.
 pub fn start_pod(k: &Kubectl, host: &Host) -> anyhow::Result<Vec<String>> {
     let name = &host.name;
-    k.run(&format!(r#"run {name} --image=coracle.invalid/web:v1 --overrides='{{"spec":{{"nodeName":"{name}"}}}}'"#))?;
+    // Without a token, it also starts on an agent that boots without a server.
+    let spec = format!(r#"{{"spec":{{"nodeName":"{name}","automountServiceAccountToken":false}}}}"#);
+    k.run(&format!("run {name} --image=coracle.invalid/web:v1 --overrides='{spec}'"))?;
     k.run(&format!("wait --for=condition=Ready pod/{name} --timeout=180s"))?;
     let addresses = k.run(&format!("get pod {name} -o 'jsonpath={{.status.podIPs[*].ip}}'"))?;
     Ok(addresses.split_whitespace().map(str::to_owned).collect())

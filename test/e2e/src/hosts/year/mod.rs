@@ -166,7 +166,7 @@ impl Year<'_> {
             faults.delay_writes(Duration::ZERO)?;
         }
         let status = self.coracle("secrets-encrypt status")?;
-        ensure!(status.contains("All Secrets are encrypted"), "{status}");
+        ensure!(status.contains("All Secrets in the store are encrypted"), "{status}");
         Ok(())
     }
 
