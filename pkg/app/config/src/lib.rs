@@ -26,6 +26,7 @@ mod config_sources;
 mod config_values;
 pub mod dev;
 pub mod effective;
+pub mod environment_file;
 pub mod envtest;
 pub mod files;
 pub mod from_k3s;
@@ -282,8 +283,8 @@ pub struct ServerOptions {
     /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
     /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClasses local-path and standby),
     /// built-in-pods (the pods of DNS and the Ingress controller under another network plugin),
-    /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
-    /// and tokens on disk, to start them while no server answers), spare-pods (a Deployment's pod on a lost node gets another
+    /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this server keeps encrypted copies
+    /// of its pods' Secrets and tokens, for a boot without a quorum), spare-pods (a Deployment's pod on a lost node gets another
     /// one at once). In a machine's flags and files, dns, proxy, network-policy and ingress concern only that machine
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = PARTS, help_heading = "Parts")]
     #[arg(add = CLUSTER.except(&["dns", "ingress", "network-policy", "offline-secrets", "peer-checks", "proxy"]))]
