@@ -88,7 +88,9 @@ impl VolumeCopier<'_> {
         let (old, new) = tokio::try_join!(source.checksum(), target.checksum())?;
         if old != new {
             return Err(ImportError::Blocked(
-                "the checksums differ; something may still write to the old volume".to_owned(),
+                "the checksums differ; something may still write to the old volume, or the new file system cannot store its \
+                 extended attributes and ACLs"
+                    .to_owned(),
             ));
         }
         volumes::set_state(self.new, &path, Some(&new)).await?;

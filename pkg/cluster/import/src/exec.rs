@@ -37,7 +37,7 @@ impl PodCommand {
         Ok(Self { pod: pod.to_owned(), process })
     }
 
-    /// Starts the source for [`Self::pipe_into`]. Its target must ignore a few bytes after the output, as tar does.
+    /// Starts the source for [`Self::pipe_into`]. Its target must ignore a few bytes after the output.
     pub async fn start_source(cluster: &ClusterApi, pod: &str, script: &str) -> Result<Self, ImportError> {
         Self::start(cluster, pod, &format!("{script}; printf {END_MARK}; read -r _"), true).await
     }

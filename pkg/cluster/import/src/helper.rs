@@ -1,4 +1,4 @@
-//! A pod that holds one directory of a node, and the commands for it. They need only busybox.
+//! A pod that holds one directory of a node, and the commands for it. They need busybox, and [`GnuTar`].
 
 use std::time::Duration;
 
@@ -13,18 +13,18 @@ use crate::cluster::{Awaited, ClusterApi, wait_for};
 use crate::error::ImportError;
 use crate::exec::PodCommand;
 use crate::selection::SYSTEM;
+use crate::tar::{COVERED, GnuTar, NODE};
 
 /// Pod Security and quotas seldom apply there.
 const PODS: &str = "/api/v1/namespaces/kube-system/pods";
 const NAME: &str = "coracle-import";
 /// It includes the pull of the image.
 const START_LIMIT: Duration = Duration::from_secs(300);
-/// Covers the names, kinds, owners, modes and contents of all entries, and the targets of links. tar leaves out sockets,
-/// and busybox does not restore the owner of a link.
-const CHECKSUM: &str = "cd /data; { \
+/// The names, kinds, owners, modes and contents of all entries, and the targets of links. tar leaves out sockets.
+const LISTING: &str = "cd /data; \
     find . -path ./lost+found -prune -o ! -type s ! -type l -exec stat -c '%n %u %g %f' {} +; \
     find . -path ./lost+found -prune -o -type l -exec stat -c %N {} +; \
-    find . -path ./lost+found -prune -o -type f -exec sha256sum {} +; } | LC_ALL=C sort | sha256sum";
+    find . -path ./lost+found -prune -o -type f -exec sha256sum {} +";
 const ENTRIES: &str = "find /data -mindepth 1 -maxdepth 1 ! -name lost+found";
 
 #[derive(Clone, Copy, PartialEq)]
@@ -36,6 +36,7 @@ pub enum DirectoryUse {
 pub struct HelperPod<'a> {
     cluster: &'a ClusterApi,
     name: String,
+    tar: GnuTar,
 }
 
 /// Removes the pods of this run and of an interrupted one. Their commands must not write any more afterwards.
@@ -71,6 +72,10 @@ fn can_write(pod: &Pod) -> bool {
 
 fn pod(image: &str, node: &str, directory: &str, access: DirectoryUse) -> Value {
     let kind = if access == DirectoryUse::Read { "Directory" } else { "DirectoryOrCreate" };
+    let mount = |name: &str, path: &str| json!({"name": name, "mountPath": path, "readOnly": name != "data" || access == DirectoryUse::Read});
+    let mut mounts = vec![mount("data", "/data"), mount("node", NODE), mount("data", &format!("{NODE}/tmp"))];
+    mounts.extend(COVERED.map(|directory| mount("nothing", &format!("{NODE}/{directory}"))));
+
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -83,13 +88,19 @@ fn pod(image: &str, node: &str, directory: &str, access: DirectoryUse) -> Value 
             "restartPolicy": "Never",
             "tolerations": [{"operator": "Exists"}],
             "securityContext": {"runAsUser": 0, "runAsGroup": 0, "seLinuxOptions": {"type": "spc_t"}},
-            "volumes": [{"name": "data", "hostPath": {"path": directory, "type": kind}}],
+            "volumes": [
+                {"name": "data", "hostPath": {"path": directory, "type": kind}},
+                {"name": "node", "hostPath": {"path": "/"}},
+                {"name": "nothing", "emptyDir": {}},
+            ],
             "containers": [{
                 "name": "copy",
                 "image": image,
                 "imagePullPolicy": "IfNotPresent",
                 "command": ["sh", "-c", "trap exit TERM; sleep 604800 & wait"],
-                "volumeMounts": [{"name": "data", "mountPath": "/data", "readOnly": access == DirectoryUse::Read}],
+                // Without it, the kernel hides the attributes `trusted.*`.
+                "securityContext": {"capabilities": {"add": ["SYS_ADMIN"]}},
+                "volumeMounts": mounts,
             }],
         },
     })
@@ -125,7 +136,17 @@ impl<'a> HelperPod<'a> {
             }
         })
         .await?;
-        Ok(Self { cluster, name })
+
+        for tar in GnuTar::ALL {
+            let pod = Self { cluster, name: name.clone(), tar };
+            if pod.run(&tar.trial()).await? == "usable" {
+                return Ok(pod);
+            }
+        }
+        Err(ImportError::Blocked(format!(
+            "only GNU tar copies extended attributes and ACLs, and neither the node {node} nor the image {image} has it; \
+             install it on the node, or name another image with --helper-image"
+        )))
     }
 
     async fn run(&self, script: &str) -> Result<String, ImportError> {
@@ -133,7 +154,8 @@ impl<'a> HelperPod<'a> {
     }
 
     pub async fn checksum(&self) -> Result<String, ImportError> {
-        let line = self.run(CHECKSUM).await?;
+        let script = format!("{{ {LISTING}; {}; }} | LC_ALL=C sort | sha256sum", self.tar.list_attributes());
+        let line = self.run(&script).await?;
         match line.split(' ').next().filter(|digits| digits.len() == 64) {
             Some(digits) => Ok(format!("sha256:{digits}")),
             None => Err(ImportError::Command { pod: self.name.clone(), cause: format!("{line:?} is no checksum") }),
@@ -171,10 +193,10 @@ impl<'a> HelperPod<'a> {
     }
 
     pub async fn pack(&self) -> Result<PodCommand, ImportError> {
-        PodCommand::start_source(self.cluster, &self.name, "tar -c -f - -C /data .").await
+        PodCommand::start_source(self.cluster, &self.name, &self.tar.pack()).await
     }
 
     pub async fn unpack(&self) -> Result<PodCommand, ImportError> {
-        PodCommand::start(self.cluster, &self.name, "tar -x --numeric-owner -f - -C /data; sync -f /data", true).await
+        PodCommand::start(self.cluster, &self.name, &format!("{}; sync -f /data", self.tar.unpack()), true).await
     }
 }

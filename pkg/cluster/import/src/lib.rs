@@ -26,6 +26,7 @@ mod prepare;
 mod problems;
 mod selection;
 pub mod switch;
+mod tar;
 mod volumes;
 pub mod workloads;
 

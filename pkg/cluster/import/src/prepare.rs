@@ -44,6 +44,10 @@ impl ObjectPreparation<'_> {
     pub fn prepare(&self, resource: &ResourceType, original: &Value) -> ImportedObject {
         let mut body = original.clone();
         export::remove_assigned(&mut body);
+        // k3s fills this in as its default, so it is no sign that the user wants a failed release uninstalled.
+        if original["apiVersion"] == "helm.cattle.io/v1" && original["spec"]["failurePolicy"] == "reinstall" {
+            remove(&mut body["spec"], &["failurePolicy"]);
+        }
         match original.kind() {
             // Without the subresource, the status is a field like all others.
             _ if resource.is_custom && !resource.has_status && !original["status"].is_null() => {
@@ -76,7 +80,7 @@ impl ObjectPreparation<'_> {
         !has_class && self.old.get("ingressclasses.networking.k8s.io", "", "traefik").is_some()
     }
 
-    /// A Job would upgrade such a release unasked, and uninstall it with its claims if that fails.
+    /// A Job would upgrade such a release unasked.
     fn is_installed(&self, chart: &Value) -> bool {
         let target =
             Some(chart.str_at("spec/targetNamespace")).filter(|name| !name.is_empty()).unwrap_or(chart.namespace());

@@ -3,8 +3,10 @@
 //! A second Coracle cluster stands in for k3s. `test/upstream/k3s-move` imports from Kubernetes' own programs.
 
 use std::fs;
+use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use rustix::fs::XattrFlags;
 
 use super::{HOME, Manual, machine, notes};
 use crate::hosts::Host;
@@ -24,6 +26,11 @@ metadata: {name: local-path-config, namespace: kube-system}
 data:
   helperPod.yaml: 'spec: {containers: [{image: coracle.invalid/busybox:test}]}'
 ";
+/// An ACL as the kernel stores it: the user with the ID 1 may read and write, and all others may read.
+const ACL: &[u8] = b"\x02\0\0\0\x01\0\x06\0\xff\xff\xff\xff\x02\0\x06\0\x01\0\0\0\x04\0\x04\0\xff\xff\xff\xff\
+    \x10\0\x06\0\xff\xff\xff\xff\x20\0\x04\0\xff\xff\xff\xff";
+const ATTRIBUTES: [(&str, &[u8]); 3] =
+    [("user.note", b"\0\n\xff"), ("trusted.note", b"kept"), ("system.posix_acl_access", ACL)];
 const K3S_UNIT: &str = "[Service]\nExecStart=/usr/local/bin/k3s server --node-ip 192.0.2.99 --node-label flag=k3s\n";
 const PENDING_POD: &str = "
 apiVersion: v1
@@ -93,10 +100,23 @@ fn import(manual: &Manual, new: &Host, old: &Host) -> anyhow::Result<()> {
     manual.follow(new, (FROM_K3S, "3. Read the plan", 0), &[("OLD_SERVER", &old.address)])?;
     notes::until_served(old)?;
 
+    for (name, value) in ATTRIBUTES {
+        rustix::fs::setxattr(file_of_notes(old)?, name, value, XattrFlags::empty())?;
+    }
     manual.follow(new, (FROM_K3S, "4. Copy objects and data", 0), &[])?;
+    for (name, value) in ATTRIBUTES {
+        let mut copy = [0; 64];
+        let length = rustix::fs::getxattr(file_of_notes(new)?, name, &mut copy).context(name)?;
+        ensure!(copy[..length] == *value, "{name} differs");
+    }
+
     manual.follow(new, (FROM_K3S, START, 0), &[])?;
     notes::until_served(new)?;
     manual.follow(new, (FROM_K3S, START, 1), &[]).map(drop)
+}
+
+fn file_of_notes(host: &Host) -> anyhow::Result<PathBuf> {
+    Ok(host.path(host.run("find /var/lib/coracle/storage -name notes.txt")?.trim()))
 }
 
 fn mend_workloads(manual: &Manual, server: &Host) -> anyhow::Result<()> {
