@@ -1,5 +1,7 @@
 //! Three servers encrypt the plain Secrets of an earlier release, and replace their key again and again.
 
+pub(super) mod copies;
+
 use std::fs::{self, File};
 use std::sync::atomic::{AtomicBool, Ordering};
 
