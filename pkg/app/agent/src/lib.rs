@@ -18,6 +18,7 @@ pub mod local_api;
 mod network;
 pub mod node;
 pub mod node_settings;
+pub mod offline_secrets;
 mod own_pods;
 pub mod permits;
 mod pod_gate;
@@ -63,6 +64,7 @@ pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<
         let data_dir = &options.common.data_dir;
         let token = options.token.read()?;
         host::claim::claim_machine(&node.name, data_dir)?;
+        let copy_keys = offline_secrets::of_agent(&node)?;
         // A locked-out agent finds a new token in its --token-file without a restart.
         let source = options.token.clone();
         let joined = JoinedNode::join(&AgentConfig {
@@ -85,9 +87,11 @@ pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<
             earlier.node_addresses(&options.node, node.network.cluster_cidr.families(), Some(&options.server))?;
         node.options.flannel_backend = Some(info.flannel_backend.clone());
         node.options.images.embedded_registry |= info.embedded_registry;
+        node.options.routed_networks.extend(&info.routed_networks);
         node.disable.extend(info.disabled.iter().cloned());
         // The runtime's network plugins and its exemptions from proxies depend on these settings.
-        let checked = CheckedNode::check(&node, CheckOccasion::Start).await?;
+        let mut checked = CheckedNode::check(&node, CheckOccasion::Start).await?;
+        checked.kubelet.secrets.on_disk = copy_keys;
         serve(&node, checked, joined, client::balanced::server_address(&options.server)?).await
     })
 }
@@ -208,6 +212,7 @@ fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
         network,
         options: options.node.clone(),
         bind_address: options.bind_address,
+        ports_for_pods: vec![options.node.kubelet_port, proxy::HEALTH_PORT],
         disable: options.disable.clone(),
         is_server: false,
         is_backend_fixed: options.node.flannel_backend.is_some(),

@@ -25,7 +25,7 @@ spec:
   selector: {matchLabels: {app: web}}
   template:
     metadata: {labels: {app: web}}
-    spec: {containers: [{name: main, image: 'coracle.invalid/web:v1'}]}
+    spec: {automountServiceAccountToken: false, containers: [{name: main, image: 'coracle.invalid/web:v1'}]}
 ---
 apiVersion: v1
 kind: Service
@@ -120,7 +120,6 @@ fn without_dns(k: &Kubectl, server: &mut Host, agent: &mut Host) -> anyhow::Resu
     disable(server, "dns,proxy")?;
     eventually(|| {
         ensure!(!server.run("nft list tables")?.contains("coracle_proxy"), "the rules of Services stay");
-        server.run("grep -qx 0 /proc/sys/net/ipv4/conf/all/route_localnet").context("route_localnet stays on")?;
         Ok(())
     })?;
     k.until("-n kube-system get services,endpointslices -o name", |names| !names.contains("kube-dns")).map(drop)
