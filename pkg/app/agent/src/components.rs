@@ -21,7 +21,7 @@ pub struct NodeClients {
     pub dns: Client,
     pub policies: Client,
     /// The certificate with which an agent forwards the ports of Ingresses. A server has the gateway itself.
-    pub to_gateways: Option<pki::TlsIdentity>,
+    pub to_gateways: Option<(pki::TlsIdentity, gateway::NodeCertificateFiles)>,
 }
 
 /// Starts all components. Each waits by itself for what it needs. `addresses` begins with those of `node`.

@@ -163,13 +163,14 @@ async fn serve(node: &LocalNode, checked: CheckedNode, joined: JoinedNode, serve
     let machine_shutdown = checked.machine_shutdown();
     let kubelet = checked.kubelet.clone();
     if copies.admits().await {
+        let (certificate, key) = joined.certificate_files();
         let tls = kubelet_tls(joined, servers.clone(), server);
         let clients = NodeClients {
             kubelet: servers.client("kubelet"),
             proxy: servers.client("kube-proxy"),
             dns: servers.client("coredns"),
             policies: servers.client("network-policy"),
-            to_gateways: Some(identity),
+            to_gateways: Some((identity, gateway::NodeCertificateFiles { certificate, key })),
         };
         components::start(checked, node, addresses, clients, tls, &shutdown)?;
     }

@@ -138,7 +138,7 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeCond
 pub fn start_ingress_ports(
     node: &LocalNode,
     informers: Informers,
-    identity: pki::TlsIdentity,
+    (identity, files): (pki::TlsIdentity, gateway::NodeCertificateFiles),
     conditions: &NodeConditionWriter,
     shutdown: &Shutdown,
 ) {
@@ -152,6 +152,7 @@ pub fn start_ingress_ports(
         address: node.bind_address,
         node: node.name.clone(),
         identity,
+        files,
         peers: node.peers.clone(),
         fault,
     };

@@ -44,9 +44,9 @@ pub fn other_servers(config: &Config) -> Vec<GatewayServer> {
 }
 
 impl Detour<'_> {
-    pub async fn begin(&self, files: Option<&NodeCertificateFiles>, servers: Vec<GatewayServer>) {
+    pub async fn begin(&self, files: &NodeCertificateFiles, servers: Vec<GatewayServer>) {
         let ports = Vec::from_iter(self.sites.iter().filter(|site| site.own.is_none()).map(|site| site.port));
-        if let Some(files) = files.filter(|_| !servers.is_empty() && !ports.is_empty()) {
+        if !servers.is_empty() && !ports.is_empty() {
             match self.relay(&RelayOrder { files: files.clone(), servers, ports }).await {
                 Ok(()) => return tracing::info!("new connections to the Ingress controller go to another server"),
                 Err(error) => tracing::info!(%error, "cannot pass the Ingress controller's clients to another server"),

@@ -200,7 +200,7 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     let sites = sync.open_sites();
     if let Some(files) = config.detour.as_ref().filter(|_| !sites.is_empty()) {
         let detour = Detour { bound: config.address, sites: &sites, chosen: &sync.chosen_addresses };
-        detour.begin(Some(files), detour::other_servers(&config)).await;
+        detour.begin(files, detour::other_servers(&config)).await;
         proxy.send_clients_away();
         tokio::time::sleep(listener::LAST_REQUESTS).await;
     }

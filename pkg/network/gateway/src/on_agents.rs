@@ -24,6 +24,7 @@ use tokio::sync::watch;
 
 use crate::detour::{self, Detour};
 use crate::own_service;
+use crate::relay::NodeCertificateFiles;
 
 #[derive(Clone)]
 pub struct AgentConfig {
@@ -33,6 +34,8 @@ pub struct AgentConfig {
     pub node: String,
     /// The node's client certificate. It vouches for the addresses of clients.
     pub identity: pki::TlsIdentity,
+    /// The same certificate, for the process that forwards the ports during a restart.
+    pub files: NodeCertificateFiles,
     pub peers: Peers,
     /// Is told why a port does not work.
     pub fault: watch::Sender<FaultCause>,
@@ -151,7 +154,7 @@ impl AgentPorts {
         let Some(port) = self.open.keys().next() else { return };
         let sites: Vec<_> = self.open.keys().copied().map(ListenerAddress::shared).collect();
         let detour = Detour { bound: self.config.address, sites: &sites, chosen: &[] };
-        detour.begin(None, self.forwarder.servers.load().to_vec()).await;
+        detour.begin(&self.config.files, self.forwarder.servers.load().to_vec()).await;
         self.forwarder.say_farewell(*port).await;
         // Clients have connected again in the meantime.
         tokio::time::sleep(LAST_REQUESTS).await;

@@ -50,10 +50,8 @@ fn turn_on(hosts: &mut [Host]) -> anyhow::Result<()> {
     let program = traffic::from(&other.proc_dir(), || Ok(TcpListener::bind("0.0.0.0:443")?))?;
     hosts[0].coracle("settings set ingress-on-agents=true")?;
     eventually(|| get(&hosts[AGENT], "http", "hostname"))?;
+    names_client(&hosts[AGENT])?;
     for scheme in ["http", "https"] {
-        let headers = get(&hosts[AGENT], scheme, "headers")?.to_lowercase();
-        let has = |line: String| headers.lines().any(|own| own == line);
-        ensure!(has(format!("x-forwarded-for: {GATEWAY}")) && has(format!("x-forwarded-proto: {scheme}")), "{headers}");
         ensure!(get(&hosts[AGENT], scheme, "bytes/3000000")?.len() == 3_000_000, "a response is cut short");
     }
 
@@ -116,24 +114,37 @@ fn forwards_again(agent: &Host) -> anyhow::Result<()> {
     })
 }
 
-/// While the agent is stopped, no client may pass with the agent's address.
+/// While an agent or a server is stopped, its clients keep their addresses.
 fn allowlist_holds(hosts: &mut [Host]) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;
     k.run(&format!("{ALLOWLIST}={}/32", hosts[AGENT].address))?;
-    for host in &hosts[..=AGENT] {
-        eventually(|| {
-            let answer = traffic::ask(&host.address, 80).err().map(|error| error.to_string()).unwrap_or_default();
-            ensure!(answer.contains("403"), "{} answers {answer:?}", host.name);
-            Ok(())
-        })?;
-    }
+    hosts[..=AGENT].iter().try_for_each(|host| eventually(|| is_forbidden(host)))?;
     hosts[AGENT].terminate()?;
-    ensure!(traffic::ask(&hosts[AGENT].address, 80).is_err(), "a client has passed the allowlist");
+    is_forbidden(&hosts[AGENT])?;
     hosts[AGENT].relaunch()?;
     heartbeat(&k, "agent-1")?;
 
     k.run(&format!("{ALLOWLIST}={GATEWAY}/32"))?;
-    hosts.iter().try_for_each(|host| eventually(|| get(host, "http", "hostname")).map(drop))
+    hosts.iter().try_for_each(|host| eventually(|| get(host, "http", "hostname")).map(drop))?;
+    hosts[1].terminate()?;
+    names_client(&hosts[1])?;
+    hosts[1].relaunch()?;
+    until_clean(&hosts[0])
+}
+
+fn is_forbidden(host: &Host) -> anyhow::Result<()> {
+    let answer = traffic::ask(&host.address, 80).err().map(|error| error.to_string()).unwrap_or_default();
+    ensure!(answer.contains("403"), "{} answers {answer:?}", host.name);
+    Ok(())
+}
+
+fn names_client(host: &Host) -> anyhow::Result<()> {
+    for scheme in ["http", "https"] {
+        let headers = get(host, scheme, "headers")?.to_lowercase();
+        let has = |line: String| headers.lines().any(|own| own == line);
+        ensure!(has(format!("x-forwarded-for: {GATEWAY}")) && has(format!("x-forwarded-proto: {scheme}")), "{headers}");
+    }
+    Ok(())
 }
 
 fn completes(server: &Host) -> anyhow::Result<()> {
