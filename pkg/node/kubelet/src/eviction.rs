@@ -1,24 +1,26 @@
 //! Evicts pods when the node runs out of memory or disk, before the kernel starts killing processes: one at a time,
 //! starting with those that exceed their requests. Follows `k8s.io/kubernetes/pkg/kubelet/eviction`.
 
-use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use component_base::clock::until_beat;
 use k8s_openapi::api::core::v1::Pod;
-use kubelet_base::names;
+use kubelet_base::machine::file_system;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::{EVICTED, PodFailure};
 use kubelet_base::resources;
 use kubelet_base::warn_once;
 
-use crate::cgroups::CounterSet;
+use self::usage::PodUsage;
 use crate::kubelet::Kubelet;
 use crate::pressure::{EvictionTrigger, PressureVerdict};
 use crate::thresholds::{self, EvictionSignal, ResourceShortage, SignalObservation};
 
+pub mod oom;
 mod storage;
+mod usage;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The longest grace period for a hard threshold or a pod's own limit.
@@ -29,9 +31,14 @@ const SOFT_GRACE: Duration = Duration::from_secs(10);
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Measures all signals. One that cannot be measured does not count.
-pub async fn measure(kubelet: &Arc<Kubelet>) -> PressureVerdict {
+pub async fn measure(kubelet: &Kubelet) -> PressureVerdict {
+    judge(kubelet, crate::gc::image_directory(kubelet).await.unwrap_or_default().as_deref())
+}
+
+/// The same without a wait for the runtime, which a shortage may stall for minutes.
+fn judge(kubelet: &Kubelet, image_directory: Option<&Path>) -> PressureVerdict {
     let config = &kubelet.config;
-    let image_fs = crate::gc::image_fs(kubelet).await.unwrap_or_default();
+    let image_fs = image_directory.and_then(file_system);
     let observe = |signal| {
         let of_node = thresholds::observe(signal, &config.root_dir, image_fs.as_ref());
         let of_pods = (signal == EvictionSignal::MemoryAvailable).then(|| memory_of_pods(kubelet)).flatten();
@@ -48,8 +55,12 @@ fn memory_of_pods(kubelet: &Kubelet) -> Option<SignalObservation> {
     Some(SignalObservation { available: capacity.saturating_sub(kubelet.cgroups.working_set_of_pods()?), capacity })
 }
 
-/// Checks periodically until dropped.
+/// Evicts pods, and reports the kills with which the kernel comes first, until dropped.
 pub async fn run(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
+    tokio::join!(check_regularly(kubelet.clone(), images), oom::run(&kubelet));
+}
+
+async fn check_regularly(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
     for signal in kubelet.config.eviction.hard.unwatched() {
         tracing::warn!("--eviction-hard replaces all default thresholds, and has none for {signal}; add one");
     }
@@ -58,7 +69,7 @@ pub async fn run(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
     loop {
         tokio::time::sleep(until_beat(INTERVAL)).await;
         storage.look(&kubelet);
-        let Some(mut due) = measure(&kubelet).await.due else { continue };
+        let Some(due) = measure(&kubelet).await.due else { continue };
         if due.shortage.signal.is_disk() {
             // Removing dead containers and unused images hurts nobody, so it comes first.
             if let Err(error) = crate::gc::remove_dead_containers(&kubelet, 0).await {
@@ -67,33 +78,54 @@ pub async fn run(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
             if let Err(error) = images.lock().await.remove_unused(&kubelet).await {
                 warn_once!((), error, "cannot remove unused images");
             }
-            let Some(left) = measure(&kubelet).await.due else { continue };
-            due = left;
         }
-        evict_one(&kubelet, due).await;
+        evict_one(&kubelet, due.shortage.signal).await;
     }
 }
 
-async fn evict_one(kubelet: &Arc<Kubelet>, EvictionTrigger { shortage, is_soft }: EvictionTrigger) {
-    let resource = shortage.signal.resource();
+/// Evicts a pod, unless the shortage ends while the pods are measured.
+async fn evict_one(kubelet: &Kubelet, signal: EvictionSignal) {
+    let _ = tokio::time::timeout(INTERVAL, until_leavers_are_gone(kubelet)).await;
+    let image_directory = crate::gc::image_directory(kubelet).await.unwrap_or_default();
     let pods = kubelet.active_pods("");
-    let usage = usage(kubelet, &pods, shortage.signal).await;
+    let usage = match usage::of(kubelet, &pods, signal).await {
+        Ok(usage) => usage,
+        Err(error) => return warn_once!((), error, "cannot measure the pods, and so evicts none"),
+    };
+
+    // Nothing may wait from here to the eviction.
+    let due = judge(kubelet, image_directory.as_deref()).due.filter(|due| due.shortage.signal == signal);
+    let Some(EvictionTrigger { shortage, is_soft }) = due else { return };
+    let resource = signal.resource();
     let Some((pod, used)) = choose(&pods, &usage, resource) else {
         if client::should_log(("no pod to evict", resource)) {
             tracing::warn!(?shortage, "node is short of a resource, but there is no pod to evict");
         }
         return;
     };
+    // A pod that has ended meanwhile is about to give its share back.
+    if kubelet.active_pods("").iter().all(|active| active.uid() != pod.uid()) {
+        return;
+    }
     let grace = match kubelet.config.eviction.max_pod_grace {
         _ if !is_soft => HARD_GRACE,
         Duration::ZERO => SOFT_GRACE,
         grace => grace,
     };
     kubelet.evict(&pod, PodFailure::disruption(EVICTED, message(&pod, shortage, used)), grace);
-    crate::metrics::count_eviction(shortage.signal.name());
+    crate::metrics::count_eviction(signal.name());
     // The pod keeps its share until its files are gone, and the next check would evict another one for that.
     if let Some(freed) = kubelet.freed(pod.uid()) {
         let _ = tokio::time::timeout(grace + STOP_PATIENCE, freed.cancelled()).await;
+    }
+}
+
+/// Waits for the pods that have ended or were removed, because their share returns without an eviction.
+async fn until_leavers_are_gone(kubelet: &Kubelet) {
+    let leavers: Vec<_> =
+        kubelet.workers.lock().values().filter(|it| !it.is_active()).map(|it| it.freed.clone()).collect();
+    for freed in leavers {
+        freed.cancelled().await;
     }
 }
 
@@ -102,50 +134,15 @@ fn may_go(pod: &Pod) -> bool {
     !pod.is_critical()
 }
 
-/// The usage of the scarce resource, by pod uid.
-async fn usage(kubelet: &Arc<Kubelet>, pods: &[Arc<Pod>], signal: EvictionSignal) -> HashMap<String, u64> {
-    if signal == EvictionSignal::PidAvailable {
-        let tasks =
-            |pod: &Pod| kubelet.cgroups.counters(&kubelet.cgroups.pod_path(pod), CounterSet::All).threads.unwrap_or(0);
-        return pods.iter().map(|pod| (pod.uid().to_owned(), tasks(pod))).collect();
-    }
-
-    let mut usage = HashMap::new();
-    if signal.is_disk() {
-        let has_one_disk = storage::has_one_disk(kubelet).await;
-        let is_node_disk = matches!(signal, EvictionSignal::NodefsAvailable | EvictionSignal::NodefsInodesFree);
-        if is_node_disk || has_one_disk {
-            usage = storage::files_of_pods(kubelet, pods.to_vec(), signal.counts_bytes()).await;
-        }
-        if is_node_disk && !has_one_disk {
-            return usage;
-        }
-    }
-
-    for stats in kubelet.runtime.list_container_stats().await.unwrap_or_default() {
-        let uid = stats.attributes.as_ref().and_then(|a| a.labels.get(names::POD_UID).cloned()).unwrap_or_default();
-        let layer = stats.writable_layer;
-        let used = match signal {
-            EvictionSignal::MemoryAvailable => stats.memory.and_then(|m| m.working_set_bytes),
-            _ if signal.counts_bytes() => layer.and_then(|l| l.used_bytes),
-            _ => layer.and_then(|l| l.inodes_used),
-        };
-        *usage.entry(uid).or_default() += used.map_or(0, |b| b.value);
-    }
-    usage
-}
-
 /// Prefers pods that exceed their request, then the lowest priority, then the largest excess.
-fn choose(pods: &[Arc<Pod>], usage: &HashMap<String, u64>, resource: &str) -> Option<(Arc<Pod>, u64)> {
+fn choose(pods: &[Arc<Pod>], usage: &PodUsage, resource: &str) -> Option<(Arc<Pod>, u64)> {
     let candidates = pods.iter().filter(|pod| may_go(pod));
-    let rank = |pod: &Arc<Pod>| {
-        let used = usage.get(pod.uid()).copied().unwrap_or(0);
+    let measured = candidates.filter_map(|pod| Some((pod.clone(), *usage.get(pod.uid())?)));
+    measured.max_by_key(|(pod, used)| {
         let requested = resources::pod_request_milli(pod.pod_spec(), resource) / 1000;
-        let over = i64::try_from(used).unwrap_or(i64::MAX) - requested;
+        let over = i64::try_from(*used).unwrap_or(i64::MAX) - requested;
         (over > 0, std::cmp::Reverse(pod.pod_spec().priority.unwrap_or(0)), over)
-    };
-    let chosen = candidates.max_by_key(|pod| rank(pod))?;
-    Some((chosen.clone(), usage.get(chosen.uid()).copied().unwrap_or(0)))
+    })
 }
 
 fn message(pod: &Pod, shortage: ResourceShortage, used: u64) -> String {
@@ -168,10 +165,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::worker::tests::Bench;
 
     #[tokio::test(start_paused = true)]
     async fn a_disk_shortage_removes_unused_images_unless_they_are_new() {
-        let bench = crate::worker::tests::Bench::configured(|config| {
+        let bench = Bench::configured(|config| {
             config.eviction.hard = "nodefs.available<1Ei".parse().expect("a threshold");
         });
         let kubelet = &bench.kubelet;
@@ -198,19 +196,21 @@ mod tests {
             pod("important", 100, "0"),
             pod("system", 2_000_000_000, "0"),
         ];
-        let usage: HashMap<String, u64> =
+        let usage: PodUsage =
             [("modest", 900 << 20), ("greedy", 50 << 20), ("important", 800 << 20), ("system", 1 << 40)]
                 .map(|(uid, bytes)| (uid.to_owned(), bytes))
                 .into();
         let name = |pods: &[Arc<Pod>]| choose(pods, &usage, "memory").map(|(pod, _)| pod.uid().to_owned());
         assert_eq!(name(&pods).as_deref(), Some("greedy"));
         assert_eq!(name(&[pods[0].clone(), pods[2].clone()]).as_deref(), Some("important"));
-        assert_eq!(name(&[pods[3].clone()]), None);
+        assert_eq!(name(&[pods[3].clone(), pod("unmeasured", 0, "0")]), None);
     }
 
-    #[tokio::test]
-    async fn the_pod_with_the_full_empty_dir_goes_and_frees_the_disk() {
-        let bench = crate::worker::tests::Bench::new();
+    const ALWAYS_FULL: &str = "nodefs.available<1Ei";
+
+    /// Runs the pods `bystander` and `hoarder`. Returns the large file of the second one.
+    async fn with_hoarder(thresholds: &str) -> (Bench, std::path::PathBuf) {
+        let bench = Bench::configured(|config| config.eviction.hard = thresholds.parse().expect("thresholds"));
         let container = json!({"name": "a", "image": "busybox:1", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
         for uid in ["bystander", "hoarder"] {
             bench.bind(uid, json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]}));
@@ -219,11 +219,31 @@ mod tests {
         bench.fake.write("sandbox-0-a-0", 4096);
         let file = bench.kubelet.directories().pod("hoarder").join("volumes/kubernetes.io~empty-dir/v/file");
         std::fs::write(&file, vec![1; 1 << 20]).unwrap();
-        let inodes = usage(&bench.kubelet, &bench.kubelet.pods(), EvictionSignal::NodefsInodesFree).await;
+        (bench, file)
+    }
+
+    #[tokio::test]
+    async fn a_shortage_that_has_ended_costs_no_pod() {
+        let (bench, _) = with_hoarder("nodefs.available<1").await;
+        evict_one(&bench.kubelet, EvictionSignal::NodefsAvailable).await;
+        assert_eq!([bench.phase("bystander"), bench.phase("hoarder")], ["Running", "Running"]);
+    }
+
+    #[tokio::test]
+    async fn no_pod_goes_while_the_runtime_withholds_their_sizes() {
+        let (bench, _) = with_hoarder(ALWAYS_FULL).await;
+        bench.fake.fail("list_container_stats", 1);
+        evict_one(&bench.kubelet, EvictionSignal::NodefsAvailable).await;
+        assert_eq!([bench.phase("bystander"), bench.phase("hoarder")], ["Running", "Running"]);
+    }
+
+    #[tokio::test]
+    async fn the_pod_with_the_full_empty_dir_goes_and_frees_the_disk() {
+        let (bench, file) = with_hoarder(ALWAYS_FULL).await;
+        let inodes = usage::of(&bench.kubelet, &bench.kubelet.pods(), EvictionSignal::NodefsInodesFree).await.unwrap();
         assert!(inodes["hoarder"] > inodes["bystander"], "{inodes:?}");
 
-        let shortage = ResourceShortage { signal: EvictionSignal::NodefsAvailable, wanted: 1, available: 0 };
-        evict_one(&bench.kubelet, EvictionTrigger { shortage, is_soft: false }).await;
+        evict_one(&bench.kubelet, EvictionSignal::NodefsAvailable).await;
         assert_eq!([bench.phase("bystander"), bench.phase("hoarder")], ["Running", "Failed"]);
         assert!(!file.exists());
         for call in ["stop_container sandbox-1-a-0 2", "remove_container sandbox-1-a-0"] {

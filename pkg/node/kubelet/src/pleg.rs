@@ -8,6 +8,7 @@ use kubelet_base::names;
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
+use crate::eviction::oom::OomVictims;
 use crate::runtime::PodRuntimeStatus;
 
 /// The number of exits that a slow listener may miss before it has to ask the runtime.
@@ -20,11 +21,17 @@ pub struct Pleg {
     exited: Mutex<HashSet<String>>,
     /// The ids of exited containers; `None` if some exits may have been missed.
     exits: broadcast::Sender<Option<String>>,
+    pub oom_victims: OomVictims,
 }
 
 impl Default for Pleg {
     fn default() -> Self {
-        Self { owners: Mutex::default(), exited: Mutex::default(), exits: broadcast::channel(EXITS).0 }
+        Self {
+            owners: Mutex::default(),
+            exited: Mutex::default(),
+            exits: broadcast::channel(EXITS).0,
+            oom_victims: OomVictims::default(),
+        }
     }
 }
 

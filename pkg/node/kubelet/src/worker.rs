@@ -264,6 +264,7 @@ impl PodWorker {
             }
         }
 
+        self.kubelet.pleg.oom_victims.mark(&mut self.runtime);
         self.kubelet.pleg.remember_all(pod.uid(), &self.runtime);
         if let Some(node_ip) = self.kubelet.config.node_ips.first() {
             self.runtime.prefer_family_of(*node_ip);

@@ -15,8 +15,10 @@ use kubelet_base::pod::{PodExt as _, is_sidecar};
 use kubelet_base::reasons::PodFailure;
 use kubelet_base::resources;
 use kubelet_volumes::volumes::{Directories, DirectorySize};
+use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::usage::PodUsage;
 use crate::kubelet::Kubelet;
 use crate::logs::log_directory;
 use crate::pod_files::{self, is_on_disk};
@@ -46,7 +48,8 @@ impl DiskUsageMonitor {
 async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
     let started = Instant::now();
     let mut layers = layers(&kubelet).await;
-    let one_disk = has_one_disk(&kubelet).await;
+    // Whatever the runtime does not tell counts for nothing, so it cannot cause an eviction.
+    let one_disk = has_one_disk(&kubelet).await.unwrap_or(false);
     for pod in pods {
         let Some(limits) = StorageLimits::of(&pod) else { continue };
         let directories = kubelet.directories().clone();
@@ -75,7 +78,7 @@ async fn layers(kubelet: &Arc<Kubelet>) -> HashMap<String, BTreeMap<String, u64>
 }
 
 /// The bytes or inodes of each pod's logs and emptyDirs, by its uid.
-pub async fn files_of_pods(kubelet: &Kubelet, pods: Vec<Arc<Pod>>, counts_bytes: bool) -> HashMap<String, u64> {
+pub async fn files_of_pods(kubelet: &Kubelet, pods: Vec<Arc<Pod>>, counts_bytes: bool) -> Result<PodUsage, JoinError> {
     let directories = kubelet.directories().clone();
     let measure = move |pod: &Arc<Pod>| {
         let volumes = pod_files::volume_directories(&directories, pod, is_on_disk);
@@ -83,15 +86,15 @@ pub async fn files_of_pods(kubelet: &Kubelet, pods: Vec<Arc<Pod>>, counts_bytes:
         let sizes = paths.map(DirectorySize::of).map(|size| if counts_bytes { size.bytes } else { size.inodes });
         (pod.uid().to_owned(), sizes.sum::<u64>())
     };
-    task::spawn_blocking(move || pods.iter().map(measure).collect()).await.unwrap_or_default()
+    task::spawn_blocking(move || pods.iter().map(measure).collect()).await
 }
 
 /// Whether the writable layers are on the same disk as logs and volumes.
-pub async fn has_one_disk(kubelet: &Arc<Kubelet>) -> bool {
-    let directory = crate::gc::image_directory(kubelet).await.unwrap_or_default();
+pub async fn has_one_disk(kubelet: &Kubelet) -> Result<bool, cri::Error> {
+    let directory = crate::gc::image_directory(kubelet).await?;
     let device = |path: &Path| std::fs::metadata(path).map(|m| m.dev()).ok();
     let images = directory.and_then(|directory| device(&directory));
-    images.is_none() || images == device(&kubelet.config.root_dir)
+    Ok(images.is_none() || images == device(&kubelet.config.root_dir))
 }
 
 /// The limits of a pod, as quantities from its spec, which the messages quote.
