@@ -16,6 +16,8 @@ use crate::machines::Machines;
 use crate::seeds::Seeds;
 
 const HEALING_LIMIT: Duration = Duration::from_secs(30);
+/// A spare stays this long after its original has returned.
+const HANDOVER: Duration = Duration::from_secs(25);
 /// A cluster that is not whole by then is wrong, and not only slow.
 const UNTIMED_LIMIT: Duration = Duration::from_secs(120);
 
@@ -26,7 +28,7 @@ pub struct Options {
     /// Keep the default grace period and tolerations, and make everything last three times as long
     #[arg(long)]
     default_periods: bool,
-    /// Allow two minutes for the recovery instead of 30 seconds
+    /// Allow two minutes for the recovery instead of 55 seconds
     #[arg(long)]
     untimed: bool,
 }
@@ -54,7 +56,7 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
     refusals::check_hosts("clusters")?;
 
     if !options.untimed {
-        testkit::expect_within("healing after the last repair", took, HEALING_LIMIT);
+        testkit::expect_within("healing after the last repair", took, HEALING_LIMIT + HANDOVER);
         testkit::expect_within("replacing all pods", replaced, HEALING_LIMIT);
     }
     testkit::summarize(&format!(

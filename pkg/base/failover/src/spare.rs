@@ -46,14 +46,22 @@ pub fn refusal_of_template(
     namespace: &ObjectMeta,
     default_toleration: i64,
 ) -> Option<SpareRefusal> {
+    refusal_of_overlap(deployment, template, namespace)
+        .or_else(|| refusal_by_pod(template.spec.as_ref()?, default_toleration))
+}
+
+/// Why a pod of this template must not run beside its successor, whatever volumes it has.
+pub fn refusal_of_overlap(
+    deployment: &Deployment,
+    template: &PodTemplateSpec,
+    namespace: &ObjectMeta,
+) -> Option<SpareRefusal> {
     match FailoverMode::first_of(template.metadata.iter().chain([&deployment.metadata, namespace])) {
-        Ok(FailoverMode::Spare) => {}
-        Ok(FailoverMode::Permit) => return Some(SpareRefusal::Permit),
-        Ok(FailoverMode::None) => return Some(SpareRefusal::OptedOut),
-        Err(unknown) => return Some(unknown.into()),
+        Ok(FailoverMode::Spare) => deployment.spec.strategy.as_ref().and_then(refusal_by_strategy),
+        Ok(FailoverMode::Permit) => Some(SpareRefusal::Permit),
+        Ok(FailoverMode::None) => Some(SpareRefusal::OptedOut),
+        Err(unknown) => Some(unknown.into()),
     }
-    let by_strategy = deployment.spec.strategy.as_ref().and_then(refusal_by_strategy);
-    by_strategy.or_else(|| refusal_by_pod(template.spec.as_ref()?, default_toleration))
 }
 
 fn refusal_by_strategy(strategy: &DeploymentStrategy) -> Option<SpareRefusal> {

@@ -182,7 +182,7 @@ impl NoSpare {
             Self::Placement(reasons) => (
                 "NoSpare",
                 format!("no node takes a spare beside the old pod ({reasons})"),
-                format!("relax its spread or affinity rules, or {second_replica}"),
+                format!("make room, relax its spread or affinity rules, or {second_replica}"),
             ),
             Self::HostPath(volume) => (
                 "HostPath",

@@ -45,6 +45,7 @@ mod service_account;
 mod service_account_token;
 mod service_cidr;
 mod skeleton;
+mod spare_pairs;
 mod statefulset;
 mod status;
 mod template;

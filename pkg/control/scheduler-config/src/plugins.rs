@@ -47,6 +47,8 @@ const POINTS: [(ExtensionPoint, &str); 12] = [
 pub const PLUGINS: &[(&str, &[ExtensionPoint])] = &[
     ("SchedulingGates", &[PreEnqueue]),
     ("PrioritySort", &[QueueSort]),
+    // As the first filter, it rejects the original's node, so the original's deletion wakes a waiting spare.
+    ("SparePods", &[Filter]),
     ("NodeUnschedulable", &[Filter]),
     ("NodeName", &[Filter]),
     ("TaintToleration", &[Filter, PreScore, Score]),
@@ -65,7 +67,6 @@ pub const PLUGINS: &[(&str, &[ExtensionPoint])] = &[
     ("ImageLocality", &[Score]),
     ("DefaultBinder", &[Bind]),
     ("NodeDeclaredFeatures", &[PreFilter, Filter]),
-    ("SparePods", &[Filter]),
 ];
 
 /// Upstream's plugins that Coracle lacks. They can be disabled, but not enabled.

@@ -69,7 +69,7 @@ fn plugins_are_enabled_and_ordered_for_each_extension_point() {
     assert_eq!(affinity.expect("enabled").weight, Some(1), "an explicit plugin without a weight");
 
     let first = profile("plugins: { filter: { enabled: [{ name: NodeResourcesFit }] } }");
-    assert_eq!(names(&first, ExtensionPoint::Filter)[..2], ["NodeResourcesFit", "NodeUnschedulable"]);
+    assert_eq!(names(&first, ExtensionPoint::Filter)[..3], ["NodeResourcesFit", "SparePods", "NodeUnschedulable"]);
     let no_preemption = profile("plugins: { postFilter: { disabled: [{ name: DefaultPreemption }] } }");
     assert_eq!(names(&no_preemption, ExtensionPoint::PostFilter), ["DynamicResources"]);
 }

@@ -12,6 +12,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
 use crate::cycle::{FitError, PodFilters, Scheduler, tally};
 use crate::nominations::Nominations;
+use crate::plugins::spares;
 use crate::selector;
 use crate::types::Pod;
 
@@ -76,6 +77,10 @@ pub fn candidates(
         |text: String| Err(NoRoom { text: format!("0/{nodes} nodes are available: {text}."), ends_nomination: true });
     if pod.spec.preemption_policy == "Never" {
         return Err(NoRoom::untried("not eligible due to preemptionPolicy=Never."));
+    }
+    // The original's node may return, and Kubernetes would then have kept the victims.
+    if spares::has_original(pod, cluster) {
+        return Err(NoRoom::untried("not eligible until the original of this spare is deleted."));
     }
     if waits_for_victims(pod, error, cluster) {
         return Err(NoRoom::untried("not eligible due to a terminating pod on the nominated node."));

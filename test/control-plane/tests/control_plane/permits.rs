@@ -1,6 +1,7 @@
 //! Permits, with a real API server. The tests write what kubelets would.
 
 use api_fixture::{Api, until};
+use failover::boot::ACCEPTS_OVERLAP;
 use failover::choice::ANNOTATION;
 use failover::permit::{FencingMethod, INHERITED_FROM, PermitRecord, PermitState, RECORD};
 use serde_json::{Value, json};
@@ -19,8 +20,8 @@ fn annotated(value: Option<&str>) -> Value {
 async fn until_source(api: &Api, source: Option<&str>) {
     until(api, PODS, |_, list| {
         let annotations = &list["items"].get(0)?["metadata"]["annotations"];
-        (annotations[INHERITED_FROM].as_str() == source && annotations[ANNOTATION].as_str() == source.map(|_| "permit"))
-            .then_some(())
+        let permit = source.filter(|source| *source != ACCEPTS_OVERLAP).map(|_| "permit");
+        (annotations[INHERITED_FROM].as_str() == source && annotations[ANNOTATION].as_str() == permit).then_some(())
     })
     .await;
 }
@@ -47,6 +48,7 @@ async fn pods_follow_the_nearest_annotation() {
         (NAMESPACE, Some("permit"), Some("Namespace/default")),
         (&web, Some("none"), None),
         (&web, Some("permit"), Some("Deployment/web")),
+        (&web, Some("spare"), Some(ACCEPTS_OVERLAP)),
         (&web, None, Some("Namespace/default")),
         (NAMESPACE, Some("permits"), None),
     ] {

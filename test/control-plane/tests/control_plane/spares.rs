@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use api_fixture::{Api, until};
 use component_base::Shutdown;
+use failover::boot::ACCEPTS_OVERLAP;
 use failover::choice;
+use failover::permit::INHERITED_FROM;
 use failover::spare::SPARE_FOR;
 use failover::suspicion::{CUT_OFF, REPORT, SERVER_LABEL, TAINT};
 use serde_json::{Value, json};
@@ -14,6 +16,7 @@ use crate::running::{Options, start_with};
 const NODES: &str = "/api/v1/nodes";
 const CORE: &str = "/api/v1/namespaces/default";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
 
 /// The nodes `server`, `a` and `b`.
@@ -85,8 +88,39 @@ impl Cluster {
     async fn run(&self, pod: &str, node: &str) {
         let binding = json!({ "metadata": { "name": pod }, "target": { "name": node } });
         self.api.post(&format!("{CORE}/pods/{pod}/binding"), &binding).await.expect(201);
-        let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] });
+        let ip = format!("10.42.{}.2", node.as_bytes()[0]);
+        let ready = json!([{ "type": "Ready", "status": "True" }]);
+        let status = json!({ "phase": "Running", "podIP": ip, "podIPs": [{ "ip": ip }], "conditions": ready });
         self.api.merge(&format!("{CORE}/pods/{pod}/status"), &json!({ "status": status })).await.expect(200);
+    }
+
+    /// Runs the spare of the only pod of `web`. It must take over the Service, and the original must stay.
+    async fn relieve(&self, original: &str, spare: &str) {
+        let spec = json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] });
+        let service = json!({ "metadata": { "name": "web" }, "spec": spec });
+        self.api.post(&format!("{CORE}/services"), &service).await.expect(201);
+        self.until_served_by(original).await;
+        self.until_status("web", "availableReplicas", Value::Null).await;
+
+        self.run(spare, "b").await;
+        self.until_served_by(spare).await;
+        self.until_status("web", "availableReplicas", 1.into()).await;
+        let kept = self.api.get(&format!("{CORE}/pods/{original}")).await.expect(200);
+        assert_eq!(kept["metadata"]["deletionTimestamp"], Value::Null);
+    }
+
+    /// Waits until this is the only ready pod of the Service `web`, in its EndpointSlice and in its Endpoints.
+    async fn until_served_by(&self, pod: &str) {
+        let is_only = |ends: Vec<&Value>| (ends.len() == 1 && ends[0]["targetRef"]["name"] == pod).then_some(());
+        until(&self.api, &format!("{SLICES}?labelSelector=kubernetes.io%2Fservice-name%3Dweb"), |_, list| {
+            let ends = list["items"][0]["endpoints"].as_array()?.iter();
+            is_only(ends.filter(|end| end["conditions"]["ready"] == true).collect())
+        })
+        .await;
+        until(&self.api, &format!("{CORE}/endpoints/web"), |_, endpoints| {
+            is_only(endpoints["subsets"][0]["addresses"].as_array()?.iter().collect())
+        })
+        .await;
     }
 
     /// Waits until the application has so many pods that are not being deleted, and returns their names.
@@ -142,17 +176,60 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_original_goes_when_its_spare_is_available() {
+async fn a_spare_serves_for_its_original_until_that_is_evicted() {
     let cluster = Cluster::start(Options::default()).await;
     let original = cluster.deploy("web", &["a"], json!({})).await.remove(0);
     cluster.report(Some("a")).await;
     let spare = cluster.until_spare(&original).await;
-    cluster.until_status("web", "replicas", 2.into()).await;
     cluster.until_status("web", "availableReplicas", Value::Null).await;
     assert!(cluster.until_event("SpareCreated").await.ends_with(&format!("{original} on the lost node a")));
-    cluster.run(&spare, "b").await;
+    cluster.relieve(&original, &spare).await;
+    cluster.until_status("web", "replicas", 1.into()).await;
+
+    let taint = json!({ "key": "evicts", "effect": "NoExecute" });
+    cluster.api.merge(&format!("{NODES}/a"), &json!({ "spec": { "taints": [taint] } })).await.expect(200);
     assert_eq!(cluster.until_pods("web", 1).await, [spare]);
-    cluster.until_status("web", "availableReplicas", 1.into()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_budget_counts_a_returned_pod_and_its_spare_once() {
+    let cluster = Cluster::start(Options::default()).await;
+    let original = cluster.deploy("web", &["a"], json!({})).await.remove(0);
+    cluster.report(Some("a")).await;
+    let spare = cluster.until_spare(&original).await;
+    cluster.relieve(&original, &spare).await;
+    cluster.report(None).await;
+    cluster.until_taint("a", "PreferNoSchedule").await;
+
+    let spec = json!({ "minAvailable": 1, "selector": { "matchLabels": { "app": "web" } } });
+    cluster.api.post(BUDGETS, &json!({ "metadata": { "name": "b" }, "spec": spec })).await.expect(201);
+    let status = until(&cluster.api, &format!("{BUDGETS}/b"), |_, budget| {
+        (budget["status"]["observedGeneration"] == 1).then(|| budget["status"].clone())
+    })
+    .await;
+    assert_eq!([&status["currentHealthy"], &status["disruptionsAllowed"]], [1, 0], "{status}");
+
+    cluster.api.delete(&format!("{CORE}/pods/{spare}")).await.expect(200);
+    cluster.until_served_by(&original).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pods_tell_their_node_whether_they_accept_overlap() {
+    let cluster = Cluster::start(Options { lacks_spare_pods: true, ..Options::default() }).await;
+    let pod = cluster.deploy("web", &["a"], json!({})).await.remove(0);
+    let strategy = |kind, rolling| json!({ "spec": { "strategy": { "type": kind, "rollingUpdate": rolling } } });
+    for (change, is_marked) in [
+        (json!({}), true),
+        (strategy("Recreate", Value::Null), false),
+        (strategy("RollingUpdate", json!({ "maxSurge": 1 })), true),
+        (strategy("RollingUpdate", json!({ "maxSurge": 0 })), false),
+    ] {
+        cluster.change("web", change).await;
+        until(&cluster.api, &format!("{CORE}/pods/{pod}"), |_, pod| {
+            ((pod["metadata"]["annotations"][INHERITED_FROM] == ACCEPTS_OVERLAP) == is_marked).then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,7 +244,7 @@ async fn the_spare_goes_when_the_node_returns_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_spare_stays_if_only_the_pod_network_fails() {
+async fn both_pods_stay_if_only_the_pod_network_fails() {
     let cluster = Cluster::start(Options::default()).await;
     let announcement = json!({ "metadata": { "annotations": { failover::pod_network::BACKEND_TYPE: "vxlan" } } });
     cluster.api.merge(&format!("{NODES}/server"), &announcement).await.expect(200);
@@ -178,8 +255,7 @@ async fn the_spare_stays_if_only_the_pod_network_fails() {
     .await;
 
     let spare = cluster.until_spare(&original).await;
-    cluster.run(&spare, "b").await;
-    assert_eq!(cluster.until_pods("web", 1).await, [spare]);
+    cluster.relieve(&original, &spare).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use super::application::{self, CLUSTER_IP, VIP, pod_processes};
 use super::nat::NatRouter;
 use super::partial_faults::{NAMING_LIMIT, is_named, until_avoided};
 use super::scenarios::explained;
-use super::spares::{answer, serve, until_alone};
+use super::spares::{answer, is_relieved, serve, until_alone};
 use super::together::{hosts, start, step};
 use super::{Host, traffic};
 use crate::kubectl::{Kubectl, eventually};
@@ -74,8 +74,9 @@ pub fn beside_one_server() -> anyhow::Result<()> {
         until_avoided(&k, agent)?;
         let spare = step("a spare answers", || answer(server, HANG_LIMIT))?;
         until_named(&k, agent, CUT_OFF, agent)?;
-        until_alone(&k, &spare)?;
-        repair(&k, agent)
+        is_relieved(&k, &original, &spare)?;
+        repair(&k, agent)?;
+        step("the spare goes", || until_alone(&k, &original))
     })
 }
 
@@ -104,7 +105,8 @@ pub fn among_three_servers() -> anyhow::Result<()> {
         until_in_status(&servers[1], holder)?;
         until_avoided(&k, holder)?;
         until_named(&k, holder, CUT_OFF, holder)?;
-        k.until("get pods -l app=web -o jsonpath={..nodeName}", |nodes| !nodes.contains(&holder.name))?;
+        let endpoints = "get endpointslices -l kubernetes.io/service-name=web -o jsonpath={..nodeName}";
+        k.until(endpoints, |nodes| !nodes.contains(&holder.name))?;
         always_answers(first, CLUSTER_IP)?;
         step("the Ingress answers", || eventually(|| always_answers(first, VIP)))?;
 

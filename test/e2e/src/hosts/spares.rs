@@ -1,9 +1,10 @@
 //! Spare pods: a lost machine makes them, and lesser faults do not.
 
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use testkit::{HANG_LIMIT, Wait};
 
 use super::scenarios::{explained, wait_nodes};
@@ -15,6 +16,7 @@ use crate::kubectl::{Kubectl, eventually};
 const SUSPICION_LIMIT: Duration = Duration::from_secs(30);
 /// A false alarm would have come by then.
 const AFTERWARDS: Duration = Duration::from_secs(8);
+const REQUEST_PERIOD: Duration = Duration::from_millis(20);
 const SERVICE_IP: &str = "10.43.0.80";
 /// One pod that prefers the node `FIRST`, and then an agent.
 const WEB: &str = "
@@ -33,7 +35,8 @@ spec:
           - {weight: 100, preference: {matchFields: [{key: metadata.name, operator: In, values: [FIRST]}]}}
           - {weight: 40, preference: {matchFields: [{key: metadata.name, operator: In, values: [agent-1]}]}}
       containers:
-      - {name: main, image: 'coracle.invalid/web:v1'}
+      - {name: main, image: 'coracle.invalid/web:v1', volumeMounts: [{name: data, mountPath: /data}]}
+      volumes: [{name: data, emptyDir: {}}]
 ";
 
 /// Starts a Deployment with one pod on this node, and returns the pod's name.
@@ -78,11 +81,68 @@ fn cut_power(k: &Kubectl, victim: &mut Host, client: &Host, original: &str) -> a
     let stands_in_for =
         k.run(&format!(r"get pod {spare} -o 'jsonpath={{.metadata.annotations.coracle\.io/spare-for}}'"))?;
     ensure!(stands_in_for == original, "{spare} is no spare for {original}");
-    k.until(&format!("get pod {original} -o jsonpath={{.metadata.deletionTimestamp}}"), |at| !at.is_empty())?;
+    is_relieved(k, original, &spare)?;
     Ok(spare)
 }
 
-/// One server and its agent. The agent returns in time from a first outage, but not from a second one.
+/// The Service has only the spare, and the original is not being deleted.
+pub(super) fn is_relieved(k: &Kubectl, original: &str, spare: &str) -> anyhow::Result<()> {
+    k.until("get endpointslices -l kubernetes.io/service-name=web -o jsonpath={..targetRef.name}", |pods| {
+        pods == spare
+    })?;
+    k.run("rollout status deployment/web")?;
+    let deleted = k.run(&format!("get pod {original} -o jsonpath={{.metadata.deletionTimestamp}}"))?;
+    ensure!(deleted.is_empty(), "the original was deleted at {deleted}");
+    Ok(())
+}
+
+/// Waits until the original is alone again. Every request to the Service must succeed meanwhile.
+fn until_handed_back(k: &Kubectl, client: &Host, original: &str) -> anyhow::Result<()> {
+    let network = client.proc_dir();
+    std::thread::scope(|scope| {
+        let (running, done) = channel::<()>();
+        let asking = scope.spawn(move || {
+            traffic::from(&network, move || {
+                while done.recv_timeout(REQUEST_PERIOD) == Err(RecvTimeoutError::Timeout) {
+                    traffic::ask(SERVICE_IP, 80)?;
+                }
+                Ok(())
+            })
+        });
+        until_alone(k, original)?;
+        drop(running);
+        asking.join().map_err(|_| anyhow!("the client panicked"))?
+    })?;
+    ensure!(answer(client, HANG_LIMIT)? == original, "the original does not answer");
+    Ok(())
+}
+
+/// The agent's cable is out until a spare answers, and then its power is off. Its pod keeps its files through both.
+pub fn leave_the_original() -> anyhow::Result<()> {
+    explained(hosts(1, 1)?, |hosts| {
+        step("nodes are Ready", || start(hosts, 1, ""))?;
+        let [server, agent] = hosts else { anyhow::bail!("two hosts") };
+        let k = server.kubectl()?;
+        let original = serve(&k, &agent.name, server)?;
+        k.run("create poddisruptionbudget web --selector=app=web --min-available=1")?;
+        k.run("exec deployment/web -- touch /data/precious")?;
+
+        agent.unplug()?;
+        let spare = step("a spare answers", || answer(server, SUSPICION_LIMIT))?;
+        is_relieved(&k, &original, &spare)?;
+        agent.plug_in()?;
+        step("the cable is back", || until_handed_back(&k, server, &original))?;
+        k.until_ok("exec deployment/web -- test -e /data/precious")?;
+
+        cut_power(&k, agent, server, &original)?;
+        agent.boot()?;
+        agent.relaunch()?;
+        step("the power is back", || until_handed_back(&k, server, &original))?;
+        k.until_ok("exec deployment/web -- test -e /data/precious").map(drop)
+    })
+}
+
+/// One server and its agent. The agent returns from a first outage before the spare runs, and never from a second one.
 pub fn follow_an_agent() -> anyhow::Result<()> {
     explained(hosts(1, 1)?, |hosts| {
         step("nodes are Ready", || start(hosts, 1, ""))?;
@@ -114,13 +174,13 @@ pub fn follow_a_leader() -> anyhow::Result<()> {
         // Usually the first server has them all, but a busy machine may move them.
         let holders = "-n kube-system get lease kube-controller-manager kube-scheduler -o jsonpath={..holderIdentity}";
         println!("  Leases: {}\n  store: {}", k.run(holders)?, k.run("get --raw /v1-coracle/servers")?);
-        let spare = cut_power(&k, first, agent, &original)?;
+        cut_power(&k, first, agent, &original)?;
 
         first.boot()?;
         first.relaunch()?;
-        step("the machine is back, and the spare stays", || until_alone(&k, &spare))?;
+        step("the machine is back, and the spare goes", || until_alone(&k, &original))?;
         step("its taint ends", || k.until("get node server-1 -o jsonpath={.spec.taints}", str::is_empty))?;
-        until_alone(&k, &spare)
+        until_alone(&k, &original)
     })
 }
 

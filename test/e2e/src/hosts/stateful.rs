@@ -1,4 +1,4 @@
-//! A StatefulSet's pod does not run twice, also if its old machine boots and reaches no server.
+//! A pod that must be alone does not run twice, also if its old machine boots and reaches no server.
 
 use anyhow::ensure;
 
@@ -9,6 +9,7 @@ use super::together::{hosts, start, step};
 use crate::kubectl::eventually;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute";
+const ALL: [&str; 4] = ["batch", "billing", "db", "web"];
 pub(super) const WORKLOAD: &str = "
 apiVersion: apps/v1
 kind: KIND
@@ -19,6 +20,7 @@ spec:
     metadata: {labels: {app: APP}}
     spec:
       terminationGracePeriodSeconds: 1
+      automountServiceAccountToken: false
       containers:
       - {name: main, image: 'coracle.invalid/web:v1'}
 ";
@@ -48,12 +50,17 @@ pub fn runs_once() -> anyhow::Result<()> {
         let [server, agent] = hosts else { anyhow::bail!("two hosts") };
         let k = server.kubectl()?;
         k.run("cordon server-1")?;
+        k.apply(&WORKLOAD.replace("KIND", "Deployment").replace("APP", "billing"))?;
+        until_running(agent, &["billing"])?;
+        k.run(r#"patch deployment billing -p '{"spec":{"strategy":{"type":"Recreate","rollingUpdate":null}}}'"#)?;
+        k.until("get pods -o jsonpath={..annotations}", |annotations| !annotations.contains("RollingUpdate"))?;
+        k.run("create job batch --image=coracle.invalid/web:v1")?;
         for (kind, app) in [("StatefulSet", "db"), ("Deployment", "web")] {
             k.apply(&WORKLOAD.replace("KIND", kind).replace("APP", app))?;
         }
-        until_running(agent, &["db", "web"])?;
+        until_running(agent, &ALL)?;
 
-        step("a restart of Coracle without a server keeps both pods", || {
+        step("a restart of Coracle without a server keeps all pods", || {
             let before = pod_processes(agent);
             agent.unplug()?;
             agent.kill()?;
@@ -66,13 +73,15 @@ pub fn runs_once() -> anyhow::Result<()> {
             agent.switch_off()?;
             k.run("uncordon server-1")?;
             k.run(&format!("taint node agent-1 {OUT_OF_SERVICE}"))?;
-            until_running(server, &["db", "web"])
+            until_running(server, &ALL)
         })?;
-        step("a boot without a server starts only the Deployment's pod", || {
+        step("a boot without a server starts only the rolling Deployment's pod", || {
             agent.boot()?;
             agent.unplug()?;
             agent.relaunch()?;
-            until_logged(agent, &["pod waits for an API server", "db-0"])?;
+            for pod in ["batch-", "billing-", "db-0"] {
+                until_logged(agent, &["pod waits for an API server", pod])?;
+            }
             until_running(agent, &["web"])
         })?;
         step("the node stops that one when it reaches the server", || {

@@ -1,5 +1,5 @@
-//! Nodes are lost for a moment, and return. Meanwhile the pods of a Deployment must move to the others, and a pod must go
-//! when its toleration ends.
+//! Nodes are lost for a moment, and return. Meanwhile the pods of a Deployment must get spares on the others, and a pod
+//! must go when its toleration ends.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use crate::node::hang_marker;
 
 const REPLICAS: usize = 3;
 const PODS: &str = "pods?labelSelector=app%3Dweb";
-/// Without faults, all pods have left within this time. The controllers may just have begun, and then wait a little.
+/// Without faults, all spares work within this time. The controllers may just have begun, and then wait a little.
 const MOVE_LIMIT: Duration = Duration::from_mins(1);
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
@@ -87,9 +87,8 @@ async fn check_move(user: &User<'_>, lost: &str) -> Result<()> {
         ensure!(is_evicted == should_go, "the {name} pod is evicted: {is_evicted}");
     }
 
-    // Nobody can confirm the end of a pod on the lost node.
+    // The originals stay for their toleration, and the Deployment counts each with its spare as one pod.
     let mut pods = user.list(PODS).await?;
-    ensure!(pods.iter().all(|pod| node_of(pod) != lost || pod.is_deleting()), "a pod of the Deployment stays there");
     pods.retain(|pod| node_of(pod) != lost);
     ensure_working(&pods, REPLICAS)?;
     check_deployment(user).await

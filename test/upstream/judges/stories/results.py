@@ -10,8 +10,8 @@ COMPARED = [kind for kind in VERSIONS if kind not in ("ServiceAccount", "Persist
 # Only the presence of these fields is compared.
 CHOSEN = {"uid", "resourceVersion", "ip", "podIP", "podIPs", "volumeName", "startTime", "completionTime", "lastSuccessfulTime",
           "lastTransitionTime", "lastUpdateTime", "lastHeartbeatTime", "lastProbeTime"}
-# The twin's own label, and a time that the peer sets only for some causes of a change.
-IGNORED = {"touched", "endpoints.kubernetes.io/last-change-trigger-time"}
+# The twin's own label, Coracle's mark on rolling pods, and a time that the peer sets only for some causes of a change.
+IGNORED = {"touched", "coracle.io/failover-from", "endpoints.kubernetes.io/last-change-trigger-time"}
 # The order of these lists depends on the order of events.
 UNORDERED = {"conditions", "finalizers", "ownerReferences", "active", "endpoints", "addresses", "notReadyAddresses"}
 

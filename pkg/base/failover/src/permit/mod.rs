@@ -20,7 +20,8 @@ use crate::suspicion::{is_shutting_down, is_suspected};
 
 /// With this annotation on a Node, its pods run without permits.
 pub const DISARM: &str = "coracle.io/disarm-permits";
-/// On a pod that has its annotation from a workload or a namespace: the kind and name of that object.
+/// On a pod that has its annotation from a workload or a namespace: the kind and name of that object. A pod
+/// without a permit may have [`crate::boot::ACCEPTS_OVERLAP`] instead.
 pub const INHERITED_FROM: &str = "coracle.io/failover-from";
 
 /// On a namespace: whether its pods may have permits that need the watchdog.

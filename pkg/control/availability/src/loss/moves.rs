@@ -284,6 +284,9 @@ impl<'a, 'b> PodMoves<'a, 'b> {
         way: FailoverMethod,
     ) -> Result<PodForecast, FailoverObstacle> {
         let place = self.placement.find(pod.whole)?;
+        if way == FailoverMethod::Spare && !place.victims.is_empty() {
+            return Err(FailoverObstacle::NoMatchingNode("a spare preempts no pod".into()));
+        }
         let lacking = images::obstacle(self.snapshot, pod.whole, &place.candidates, self.settings.shares_images);
         let victims = place.victims.iter().map(|victim| &victim.metadata);
         let preempts = victims.map(|victim| format!("{}/{}", victim.namespace, victim.name)).collect();

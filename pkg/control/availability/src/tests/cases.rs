@@ -181,12 +181,14 @@ fn spares_take_the_room_first_and_each_loss_starts_afresh() {
 }
 
 #[test]
-fn an_important_pod_takes_the_room_of_another() {
+fn an_important_pod_takes_the_room_of_another_only_after_its_eviction() {
     let mut important = cpu("2");
     important["priority"] = json!(10);
     let mut cluster = Cluster::of(&["a", "b"]);
     cluster.single("w", important).workload("Deployment", "other", &["b"], cpu("1"));
-    assert_eq!(cluster.verdict("w").message, "a spare starts on another node; it takes the room of ns/other-0");
+    let message = cluster.verdict("w").message;
+    assert!(message.contains("(a spare preempts no pod)"), "{message}");
+    assert!(message.ends_with("; it takes the room of ns/other-0"), "{message}");
 }
 
 #[test]

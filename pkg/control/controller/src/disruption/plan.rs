@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::pod::SlimPod;
 use crate::scaled::scaled;
+use crate::spare_pairs::SparePairs;
 use crate::status::count;
 
 const CONDITION: &str = "DisruptionAllowed";
@@ -27,7 +28,7 @@ pub(super) fn counts_workloads(budget: &PodDisruptionBudget) -> bool {
 }
 
 /// `total` is the size of the workloads, for budgets that depend on it. A pod that `may_be_dead` is not healthy, or a drain
-/// could take the last live one.
+/// could take the last live one. An original and its spare count once, as one of them will go.
 pub(super) fn status(
     budget: &PodDisruptionBudget,
     pods: &[Arc<SlimPod>],
@@ -51,9 +52,10 @@ pub(super) fn status(
         .filter(|(_, at)| !is_overdue(*at, now))
         .map(|(name, at)| (name, Time(at)))
         .collect();
+    let pairs = SparePairs::among(pods);
     let healthy =
         |pod: &&Arc<SlimPod>| pod.is_ready() && !pod.is_deleting() && !granted.contains_key(pod.name.as_str());
-    let healthy = count(pods.iter().filter(healthy).filter(|pod| !may_be_dead(pod)).count());
+    let healthy = count(pods.iter().filter(healthy).filter(|pod| !may_be_dead(pod) && !pairs.is_relieved(pod)).count());
     let allowed = if expected <= 0 { 0 } else { (healthy - desired).max(0) };
     let mut status = PodDisruptionBudgetStatus {
         current_healthy: Some(healthy),

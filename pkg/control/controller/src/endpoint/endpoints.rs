@@ -94,8 +94,7 @@ impl EndpointsController {
         if selector(&service).is_none() || service.metadata.deletion_timestamp.is_some() {
             return Ok(None);
         }
-        let pods = self.pods.list_namespace(&key.namespace);
-        let pods: Vec<_> = pods.into_iter().filter(|pod| super::selects(&service, pod)).collect();
+        let pods = super::selected(&service, &self.pods);
         let (subsets, cut) = subsets(&service, &pods);
         let mut wanted = existing.as_deref().cloned().unwrap_or_else(|| Endpoints {
             metadata: ObjectMeta {

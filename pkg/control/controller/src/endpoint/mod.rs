@@ -10,13 +10,16 @@ pub mod slices;
 mod slices_apply;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use client::{ObjectChange, ObjectKey, Store, WorkQueue};
+use failover::spare::SPARE_FOR;
 use families::Family;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::pod::SlimPod;
+use crate::spare_pairs::SparePairs;
 
 /// Label with the name of a slice's service.
 pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -41,6 +44,15 @@ fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
 
 fn selects(service: &Service, pod: &SlimPod) -> bool {
     selector(service).is_some_and(|selector| selector.iter().all(|(k, v)| pod.label(k) == Some(v.as_str())))
+}
+
+/// The pods behind a service. A ready spare takes the place of its original, which may look ready on a dead machine.
+fn selected(service: &Service, pods: &Store<SlimPod>) -> Vec<Arc<SlimPod>> {
+    let mut pods = pods.list_namespace(service.metadata.namespace.as_deref().unwrap_or_default());
+    pods.retain(|pod| selects(service, pod));
+    let pairs = SparePairs::among(&pods);
+    pods.retain(|pod| !pairs.is_relieved(pod));
+    pods
 }
 
 /// The address families of a service, the primary one first. The API server sets them; a service without any has those of
@@ -98,6 +110,7 @@ fn resolve(port: &ServicePort, pod: &SlimPod) -> Option<ResolvedPort> {
 fn looks_the_same(a: &SlimPod, b: &SlimPod) -> bool {
     a.labels == b.labels
         && a.uid == b.uid
+        && (a.annotation(SPARE_FOR), a.controller()) == (b.annotation(SPARE_FOR), b.controller())
         && a.ips == b.ips
         && a.node_name == b.node_name
         && a.is_ready() == b.is_ready()

@@ -133,8 +133,7 @@ impl EndpointSliceController {
             .filter(|slice| is_managed_by(slice, MANAGER) && slice.metadata.deletion_timestamp.is_none())
             .map(|slice| (**slice).clone())
             .collect();
-        let pods = self.pods.list_namespace(&key.namespace);
-        let pods: Vec<_> = pods.into_iter().filter(|pod| super::selects(&service, pod)).collect();
+        let pods = super::selected(&service, &self.pods);
         let wanted = self.wanted(&service, &pods);
         let plan = slice_plan::plan(&wanted, existing, &blank(&service));
         let prefix = format!("{}-", key.name);

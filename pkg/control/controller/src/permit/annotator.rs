@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Api, Cached, EventType, Informer, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use failover::boot::ACCEPTS_OVERLAP;
 use failover::choice::{ANNOTATION, FailoverMode};
 use failover::permit::{INHERITED_FROM, PermitRecord, PermitRefusal};
 use failover::suspicion::is_lost;
@@ -125,8 +126,7 @@ impl PermitAnnotator {
     fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let Some(pod) = change.new.as_deref() else { return };
         let old = change.old.as_deref().filter(|old| old.uid == pod.uid);
-        let is_involved =
-            || pod.annotation(ANNOTATION).or(pod.annotation(INHERITED_FROM)).is_some() || self.wish(pod).is_some();
+        let is_involved = || pod.annotation(ANNOTATION).is_some() || self.wish(pod).is_some();
         if old.is_none_or(|old| old.annotations != pod.annotations || old.owners != pod.owners) && is_involved() {
             self.queue.add(PermitKey::Annotation(change.key.clone()));
         }
@@ -164,7 +164,8 @@ impl PermitAnnotator {
 
     async fn sync_annotation(&self, key: &ObjectKey) -> SyncResult {
         let Some(pod) = self.pods.get_key(key).filter(|pod| pod.is_active()) else { return Ok(None) };
-        let inherited = pod.annotation(INHERITED_FROM).filter(|_| pod.asks_for_permit());
+        let inherited =
+            pod.annotation(INHERITED_FROM).filter(|source| *source != ACCEPTS_OVERLAP && pod.asks_for_permit());
         let own = pod.annotation(ANNOTATION).filter(|_| inherited.is_none());
         let wish = self.wish(&pod).filter(|_| own.is_none());
         let choice = FailoverMode::of(own.or(wish.as_ref().map(|wish| wish.value.as_str())));

@@ -2,6 +2,7 @@
 //! Follows `k8s.io/kubernetes/pkg/controller/replicaset`.
 
 mod kind;
+mod overlap;
 mod plan;
 mod rank;
 mod refused;
@@ -14,17 +15,22 @@ use std::time::Duration;
 
 use client::{Api, EventType, Index, ObjectChange, ObjectKey, Store, WorkQueue};
 use compact_str::CompactString;
+use failover::boot::ACCEPTS_OVERLAP;
+use failover::permit::INHERITED_FROM;
 use failover::spare::SPARE_FOR;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::PostParams;
+use kube::api::{Patch, PatchParams, PostParams};
+use serde_json::json;
 use tokio::time::Instant;
 
 pub use kind::{ReplicaKind, ReplicaStatus};
 pub(crate) use slow_start::slow_start;
 pub use spare::SparePods;
 
+use self::overlap::OverlapPolicy;
 use self::refused::RefusedPodPlan;
 use self::spare::SparePodPolicy;
+use self::spare::handover::Handovers;
 use self::spare::plan::{SparePodPlan, StrandedPods};
 use crate::expectations::Expectations;
 use crate::failed_pods::{self, FailedPodBackoffs, PodPlace};
@@ -32,12 +38,13 @@ use crate::owner;
 use crate::permit;
 use crate::pod::SlimPod;
 use crate::skeleton::{self, ControllerContext, ControllerTasks, Error, SyncResult};
+use crate::spare_pairs;
 use crate::template;
 
 const WORKERS: usize = 5;
 /// Maximum number of pods created or deleted in one sync.
 const BURST: usize = 500;
-/// After a refused spare. The queue's backoff would grow until the eviction, and then delay the pod's replacement by minutes.
+/// After a refused spare or mark. The queue's backoff would grow until the eviction, and then delay the pod's replacement by minutes.
 const SPARE_RETRY: Duration = Duration::from_secs(10);
 
 pub async fn run<K: ReplicaKind>(context: ControllerContext, spare_pods: Option<SparePods>) -> Result<(), Error> {
@@ -49,8 +56,12 @@ pub async fn run<K: ReplicaKind>(context: ControllerContext, spare_pods: Option<
     pods.synced().await;
     let queue = WorkQueue::new(K::QUEUE);
     let mut tasks = ControllerTasks::new();
-    let spares = match spare_pods {
-        Some(settings) => Some(SparePodPolicy::follow(settings, &context, &queue, &mut tasks).await),
+    let overlap =
+        if K::KIND == "ReplicaSet" { Some(OverlapPolicy::follow(&context, &queue, &mut tasks).await) } else { None };
+    let spares = match spare_pods.zip(overlap.clone()) {
+        Some((settings, overlap)) => {
+            Some(SparePodPolicy::follow(settings, overlap, &context, &queue, &mut tasks).await)
+        }
         None => None,
     };
     let controller = Arc::new(ReplicaSetController::<K> {
@@ -61,7 +72,9 @@ pub async fn run<K: ReplicaKind>(context: ControllerContext, spare_pods: Option<
         by_uid: owner::by_uid(&sets.store()),
         sets: sets.store(),
         nodes: nodes.store(),
+        overlap,
         spares,
+        handovers: Handovers::default(),
         backoffs: FailedPodBackoffs::default(),
         context: context.clone(),
     });
@@ -79,7 +92,9 @@ struct ReplicaSetController<K: ReplicaKind> {
     by_uid: Index<K>,
     sets: Store<K>,
     nodes: Store<Node>,
+    overlap: Option<Arc<OverlapPolicy>>,
     spares: Option<Arc<SparePodPolicy>>,
+    handovers: Handovers,
     backoffs: FailedPodBackoffs,
     context: ControllerContext,
 }
@@ -106,6 +121,7 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(set) = self.sets.get_key(&key) else {
             self.expectations.forget(&key);
+            self.handovers.forget(&key);
             return Ok(None);
         };
         // Checked before the pods are read, which can then only be newer.
@@ -113,7 +129,9 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         let (pods, refused) = self.claim(&set).await?;
         let now = self.context.now();
         let stranded = self.spares.as_ref().map(|spares| spares.stranded(&*set, &pods)).unwrap_or_default();
-        let plan = SparePodPlan::of(&pods, &stranded, |pod| pod.is_available(set.min_ready_seconds(), now));
+        let mut plan = SparePodPlan::of(&pods, &stranded, |pod| pod.is_available(set.min_ready_seconds(), now));
+        let handover = self.handovers.due(&key, &plan.superfluous, Instant::now());
+        plan.obsolete.extend(handover.doomed);
         let lacks = plan::lacks(&*set, &plan.replicas);
         let may_act = settled && set.metadata().deletion_timestamp.is_none();
         let due = if may_act { self.back_off(&set, &pods, refused, &plan) } else { RefusedPodPlan::default() };
@@ -125,10 +143,13 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
             Some(Error::Client(error)) => Some(skeleton::message(error)),
             Some(other) => Some(other.to_string()),
         };
-        let status = plan::status(&*set, &pods, &stranded, refused.as_deref().map(|m| (m, lacks)), now);
+        let serving = plan.replicas.iter().map(|replica| plan.serving(replica));
+        let counted: Vec<_> = serving.chain(pods.iter().filter(|pod| pod.is_deleting())).cloned().collect();
+        let status = plan::status(&*set, &counted, &stranded, refused.as_deref().map(|m| (m, lacks)), now);
         self.write_status(&set, &status).await?;
-        let next = plan::next_available(&*set, &pods, now).into_iter().chain(due.again).min();
-        match (failure, spared) {
+        let marked = if may_act { self.mark(&set, &pods, &plan, &handover.handed_back).await } else { Ok(()) };
+        let next = plan::next_available(&*set, &pods, now).into_iter().chain(due.again).chain(handover.again).min();
+        match (failure, spared.and(marked)) {
             (None, Ok(())) => Ok(next),
             (None, Err(error)) if !error.is_outage() => Ok(Some(next.map_or(SPARE_RETRY, |at| at.min(SPARE_RETRY)))),
             (Some(error), _) | (None, Err(error)) => Err(error),
@@ -147,6 +168,40 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         let candidates = owned.into_iter().chain(self.orphans.get(namespace)).filter(|pod| !pod.is_finished());
         let matches = |pod: &SlimPod| !set.pod_selector_is_empty() && pod.matches(&selector);
         Ok((owner::claim_pods(&self.context.client, &**set, candidates, matches, None).await?, refused))
+    }
+
+    fn accepts_overlap(&self, set: &K) -> Option<bool> {
+        self.overlap.as_ref()?.accepts_overlap(set)
+    }
+
+    /// Keeps the annotations right that tell others whether a spare has handed back, and whether a pod accepts overlap.
+    async fn mark(
+        &self,
+        set: &K,
+        pods: &[Arc<SlimPod>],
+        plan: &SparePodPlan,
+        handed_back: &[CompactString],
+    ) -> Result<(), Error> {
+        for spare in plan.kept_spares() {
+            if let Some(value) = spare_pairs::new_annotation(spare, handed_back.contains(&spare.uid)) {
+                self.annotate(spare, SPARE_FOR, Some(&value)).await?;
+            }
+        }
+        let Some(accepts) = self.accepts_overlap(set) else { return Ok(()) };
+        for pod in pods.iter().filter(|pod| overlap::has_wrong_mark(pod, accepts)) {
+            self.annotate(pod, INHERITED_FROM, (!overlap::is_marked(pod)).then_some(ACCEPTS_OVERLAP)).await?;
+        }
+        Ok(())
+    }
+
+    /// Leaves a newer version of the pod alone, which may have a permit's source under the same key. It brings another sync.
+    async fn annotate(&self, pod: &SlimPod, key: &str, value: Option<&str>) -> Result<(), Error> {
+        let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &pod.namespace);
+        let patch = json!({ "metadata": { "resourceVersion": pod.resource_version, "annotations": { key: value } } });
+        match api.patch(&pod.name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await {
+            Err(error) if skeleton::is_conflict(&error) => Ok(()),
+            outcome => Ok(skeleton::ignore_not_found(outcome)?),
+        }
     }
 
     /// Decides which of the missing pods are due. The successors of refused pods wait, as do those of pods whose permits
@@ -188,7 +243,9 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         let mut doomed: Vec<_> = plan.obsolete.iter().chain(&due.doomed).take(BURST - surplus).cloned().collect();
         if surplus > 0 {
             let related = self.related_on_nodes(set);
-            doomed.extend(rank::to_delete(plan.replicas.clone(), stranded, &related, surplus, self.context.now()));
+            let mut ranked = rank::to_delete(plan, stranded, &related, surplus, self.context.now());
+            ranked.retain(|pod| plan.obsolete.iter().all(|spare| spare.uid != pod.uid));
+            doomed.extend(ranked);
         }
         created.and(self.delete(key, set, doomed).await)
     }
@@ -209,6 +266,9 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let Some(pod_template) = set.template() else { return Ok(()) };
         let mut pod = template::pod(pod_template, &key.namespace, template::controller_ref(&**set));
+        if self.accepts_overlap(set) == Some(true) {
+            pod.metadata.annotations.get_or_insert_default().insert(INHERITED_FROM.into(), ACCEPTS_OVERLAP.into());
+        }
         if let Some(original) = original {
             pod.metadata.annotations.get_or_insert_default().insert(SPARE_FOR.into(), original.name.to_string());
         }

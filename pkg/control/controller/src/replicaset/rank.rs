@@ -8,24 +8,30 @@ use std::sync::Arc;
 use compact_str::CompactString;
 use jiff::Timestamp;
 
-use super::spare::plan::StrandedPods;
+use super::spare::plan::{SparePodPlan, StrandedPods};
 use crate::pod::SlimPod;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// The `count` least valuable pods, beginning with the stranded ones. `related` is the number of related pods on each node.
+/// The `count` least valuable replicas with their spares. One that may be dead goes first, unless a spare makes up for it.
+/// `related` is the number of related pods on each node.
 pub(super) fn to_delete(
-    mut pods: Vec<Arc<SlimPod>>,
+    plan: &SparePodPlan,
     stranded: &StrandedPods,
     related: &HashMap<CompactString, usize>,
     count: usize,
     now: Timestamp,
 ) -> Vec<Arc<SlimPod>> {
+    let mut pods = plan.replicas.clone();
     if count < pods.len() {
-        pods.sort_by(|a, b| stranded.has(b).cmp(&stranded.has(a)).then_with(|| compare(a, b, related, now)));
+        let health = |replica: &Arc<SlimPod>| {
+            let serving = plan.serving(replica);
+            (!stranded.has(serving), serving.progress())
+        };
+        pods.sort_by(|a, b| health(a).cmp(&health(b)).then_with(|| compare(a, b, related, now)));
         pods.truncate(count);
     }
-    pods
+    pods.into_iter().flat_map(|replica| plan.with_spares(replica)).collect()
 }
 
 /// Smaller means deleted earlier. The criteria and their order are upstream's: unassigned, pending, not ready, lower
@@ -86,13 +92,39 @@ mod tests {
             pod("unassigned", "", None, 0, 0, 0),
         ];
         let related = HashMap::from([("n1".into(), 1), ("n2".into(), 4)]);
-        let order =
-            to_delete(pods.clone(), &StrandedPods::default(), &related, 6, Timestamp::from_second(100_000).unwrap());
-        let names: Vec<_> = order.iter().map(|pod| pod.name.as_str()).collect();
         let wanted = ["unassigned", "not-ready", "on-the-full-node", "young-and-ready", "restarted", "old-and-ready"];
-        assert_eq!(names, wanted);
-        let first = to_delete(pods.clone(), &StrandedPods::of(&pods[..1]), &related, 1, Timestamp::UNIX_EPOCH);
-        assert_eq!(first[0].name, "old-and-ready");
+        assert_eq!(doomed(&pods, 0, &related, 6), wanted);
+        assert_eq!(doomed(&pods, 1, &related, 1), ["old-and-ready"]);
+    }
+
+    /// The first `stranded` pods are on a lost node.
+    fn doomed(
+        pods: &[Arc<SlimPod>],
+        stranded: usize,
+        related: &HashMap<CompactString, usize>,
+        count: usize,
+    ) -> Vec<CompactString> {
+        let stranded = StrandedPods::of(&pods[..stranded]);
+        let plan = SparePodPlan::of(pods, &stranded, SlimPod::is_ready);
+        let order = to_delete(&plan, &stranded, related, count, Timestamp::from_second(100_000).unwrap());
+        order.iter().map(|pod| pod.name.clone()).collect()
+    }
+
+    #[test]
+    fn a_pod_with_a_ready_spare_keeps_its_rank_and_goes_with_that_spare() {
+        let mut spare = (*pod("spare", "n2", Some(0), 0, 0, 0)).clone();
+        spare.annotations = [(failover::spare::SPARE_FOR.into(), "original".into())].into();
+        let spare = Arc::new(spare);
+        // When the original and another pod became ready, and the cost of that pod.
+        for (original, other, cost, wanted) in [
+            (Some(0), Some(0), -1, &["other"][..]),
+            (Some(0), Some(0), 1, &["spare", "original"]),
+            (None, Some(0), -1, &["spare", "original"]),
+            (None, None, 1, &["other"]),
+        ] {
+            let pods = [pod("original", "n1", original, 0, 0, 0), spare.clone(), pod("other", "n3", other, cost, 0, 0)];
+            assert_eq!(doomed(&pods, 1, &HashMap::new(), 1), wanted, "{original:?} {other:?} {cost}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ mod interpod;
 mod interpod_score;
 mod node;
 mod replicas;
-mod spares;
+pub(crate) mod spares;
 mod spread;
 mod spread_constraints;
 mod spread_score;

@@ -28,14 +28,23 @@ impl Plugin for SparePods {
     }
 
     fn pre_filter(&self, pod: &Arc<Pod>, cluster: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
-        let Some(original) = pod.spare_for() else { return Ok(None) };
-        let placed = cluster.nodes().flat_map(|(index, node)| node.pods.iter().map(move |other| (index, other)));
-        let (nodes, replaced): (Vec<_>, Vec<_>) =
-            placed.filter(|(_, other)| replaces(pod, other) && !other.is_deleting()).unzip();
-        // Without its original, the pod is an ordinary replica.
-        let has_original = replaced.iter().any(|other| other.metadata.name == original);
-        Ok(has_original.then(|| Box::new(LostNodesFilter(nodes)) as Box<dyn Filter>))
+        if !has_original(pod, cluster) {
+            return Ok(None);
+        }
+        let nodes = replaced(pod, cluster).map(|(index, _)| index).collect();
+        Ok(Some(Box::new(LostNodesFilter(nodes))))
     }
+}
+
+/// Whether the pod is a spare. Without its original, it is an ordinary replica.
+pub fn has_original(pod: &Pod, cluster: &ClusterState) -> bool {
+    pod.spare_for().is_some_and(|original| replaced(pod, cluster).any(|(_, other)| other.metadata.name == original))
+}
+
+/// The placed pods that the spare replaces, with their nodes.
+fn replaced<'a>(spare: &'a Pod, cluster: &'a ClusterState) -> impl Iterator<Item = (NodeIndex, &'a Arc<Pod>)> {
+    let placed = cluster.nodes().flat_map(|(index, node)| node.pods.iter().map(move |other| (index, other)));
+    placed.filter(|(_, other)| replaces(spare, other) && !other.is_deleting())
 }
 
 /// Whether `other` is the spare's original, or another spare for it.

@@ -1,12 +1,12 @@
-//! Pairs spares with their originals, and decides which of them stays, without I/O.
+//! Decides which pods get a spare, and which spares go, without I/O.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use compact_str::CompactString;
-use failover::spare::SPARE_FOR;
 
 use crate::pod::SlimPod;
+use crate::spare_pairs::SparePairs;
 
 /// A spare may be stranded too, for example if it tolerates the taints of a lost node. That must not go on for ever.
 const SPARES_MAX: usize = 3;
@@ -25,64 +25,82 @@ impl StrandedPods {
     }
 }
 
-/// The active pods of a set, by what happens to them. Spares that are still starting are in no list.
+/// The active pods of a set, by what happens to them.
 #[derive(Default)]
 pub struct SparePodPlan {
-    /// They count as replicas.
+    /// All pods but the spares.
     pub replicas: Vec<Arc<SlimPod>>,
-    /// Originals whose spare is available, and spares that are no longer needed.
-    pub obsolete: Vec<Arc<SlimPod>>,
     /// The replicas that need a spare.
     pub uncovered: Vec<Arc<SlimPod>>,
+    /// The spares that go at once, because they serve nobody.
+    pub obsolete: Vec<Arc<SlimPod>>,
+    /// The ready spares whose original is available again. They go after the [handover](super::handover).
+    pub superfluous: Vec<Arc<SlimPod>>,
+    /// The spares that are not obsolete, by the name of their original.
+    kept: HashMap<CompactString, Vec<Arc<SlimPod>>>,
+    /// The ready spares that make up for their original, by its name.
+    stand_ins: HashMap<CompactString, Arc<SlimPod>>,
 }
 
 impl SparePodPlan {
     pub fn of(pods: &[Arc<SlimPod>], stranded: &StrandedPods, is_available: impl Fn(&SlimPod) -> bool) -> Self {
-        let active = || pods.iter().filter(|pod| pod.is_active());
-        let by_name: HashMap<&str, &SlimPod> = active().map(|pod| (pod.name.as_str(), &**pod)).collect();
-        let named_by = |pod: &SlimPod| by_name.get(pod.annotation(SPARE_FOR)?).copied();
-        // A spare has no spare, whatever somebody has written into the annotations.
-        let original_of = |pod: &SlimPod| named_by(pod).filter(|original| named_by(original).is_none());
-        let mut spares: HashMap<&str, Vec<Arc<SlimPod>>> = HashMap::new();
-        for (original, spare) in active().filter_map(|pod| Some((original_of(pod)?, pod))) {
-            spares.entry(&original.name).or_default().push(spare.clone());
-        }
+        let pairs = SparePairs::among(pods);
         let mut plan = Self::default();
-        for original in active().filter(|pod| original_of(pod).is_none()) {
-            let mut spares = spares.remove(original.name.as_str()).unwrap_or_default();
-            spares.sort_by_key(|spare| (stranded.has(spare), !is_available(spare), spare.created, spare.name.clone()));
-            plan.settle(original.clone(), spares, stranded, &is_available);
+        for original in pods.iter().filter(|pod| pod.is_active() && !pairs.is_spare(pod)) {
+            plan.settle(original, pairs.spares_of(original), stranded, is_available(original));
         }
         plan
     }
 
-    /// `spares` begins with the best one.
     fn settle(
         &mut self,
-        original: Arc<SlimPod>,
-        mut spares: Vec<Arc<SlimPod>>,
+        original: &Arc<SlimPod>,
+        spares: &[Arc<SlimPod>],
         stranded: &StrandedPods,
-        is_available: impl Fn(&SlimPod) -> bool,
+        is_available: bool,
     ) {
-        let best = spares.first().filter(|spare| !stranded.has(spare));
-        if best.is_some_and(|spare| is_available(spare)) && (stranded.has(&original) || !original.is_ready()) {
-            self.replicas.push(spares.remove(0));
-            self.obsolete.extend(spares.into_iter().chain([original]));
-            return;
+        let is_lost = stranded.has(original);
+        let live = spares.iter().filter(|spare| !stranded.has(spare));
+        let best = live.min_by_key(|spare| (!spare.is_ready(), spare.created, &spare.name));
+        let ready = best.filter(|spare| spare.is_ready());
+        let stays = |spare: &Arc<SlimPod>| {
+            let is_best = best.is_some_and(|best| best.name == spare.name);
+            // Stranded spares keep the next one off their nodes.
+            if ready.is_some() { is_best } else { is_lost && (is_best || stranded.has(spare)) }
+        };
+        let (kept, obsolete): (Vec<_>, Vec<_>) = spares.iter().cloned().partition(stays);
+
+        self.replicas.push(original.clone());
+        self.obsolete.extend(obsolete);
+        if !kept.is_empty() {
+            self.kept.insert(original.name.clone(), kept);
         }
-        if !stranded.has(&original) {
-            self.obsolete.extend(spares);
-        } else if best.is_some() {
-            self.obsolete.extend(spares.into_iter().skip(1).filter(|spare| !stranded.has(spare)));
-        } else if spares.len() < SPARES_MAX {
-            self.uncovered.push(original.clone());
+        match ready {
+            Some(spare) if is_available && !is_lost => self.superfluous.push(spare.clone()),
+            Some(spare) => drop(self.stand_ins.insert(original.name.clone(), spare.clone())),
+            None if is_lost && best.is_none() && spares.len() < SPARES_MAX => self.uncovered.push(original.clone()),
+            None => {}
         }
-        self.replicas.push(original);
+    }
+
+    /// The pod whose state counts for a replica: a spare that makes up for it, or else itself.
+    pub fn serving<'a>(&'a self, replica: &'a Arc<SlimPod>) -> &'a Arc<SlimPod> {
+        self.stand_ins.get(&replica.name).unwrap_or(replica)
+    }
+
+    pub fn kept_spares(&self) -> impl Iterator<Item = &Arc<SlimPod>> {
+        self.kept.values().flatten()
+    }
+
+    /// A replica with the spares that have to go if it is surplus.
+    pub fn with_spares(&self, replica: Arc<SlimPod>) -> impl Iterator<Item = Arc<SlimPod>> {
+        self.kept.get(&replica.name).into_iter().flatten().cloned().chain([replica])
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use failover::spare::SPARE_FOR;
     use serde_json::{from_value, json};
 
     use super::*;
@@ -106,35 +124,41 @@ mod tests {
     }
 
     #[test]
-    fn one_of_an_original_and_its_spares_stays() {
-        // The pods, and then the replicas, the obsolete and the uncovered ones.
+    fn no_original_is_ended_and_no_service_has_a_gap() {
+        // The pods; then the replicas, the pods that count for them, and the uncovered, obsolete and superfluous ones.
         for (pods, wanted) in [
-            ("a ready, b", ["a b", "", ""]),
-            ("a ready lost, b ready", ["a b", "", "a"]),
-            ("a ready lost, s for=a", ["a", "", ""]),
-            ("a ready lost, s for=a ready", ["s", "a", ""]),
-            ("a ready lost deleted, s for=a", ["s", "", ""]),
+            ("a ready, b", ["a b", "a b", "", "", ""]),
+            ("a ready lost, b ready", ["a b", "a b", "a", "", ""]),
+            ("a ready lost, s for=a", ["a", "a", "", "", ""]),
+            ("a ready lost, s for=a ready", ["a", "s", "", "", ""]),
+            ("a lost, s for=a ready", ["a", "s", "", "", ""]),
+            // The toleration has ended.
+            ("a ready lost deleted, s for=a", ["s", "s", "", "", ""]),
             // The node has returned.
-            ("a ready, s for=a", ["a", "s", ""]),
-            ("a ready, s for=a ready", ["a", "s", ""]),
-            ("a, s for=a", ["a", "s", ""]),
-            ("a, s for=a ready", ["s", "a", ""]),
+            ("a ready, s for=a", ["a", "a", "", "s", ""]),
+            ("a, s for=a", ["a", "a", "", "s", ""]),
+            ("a, s for=a ready", ["a", "s", "", "", ""]),
+            ("a ready, s for=a ready", ["a", "a", "", "", "s"]),
+            ("a ready, s for=a ready lost", ["a", "a", "", "s", ""]),
             // The spare is lost too, or has gone.
-            ("a ready lost, s for=a deleted", ["a", "", "a"]),
-            ("a ready lost, s for=a ready lost", ["a", "", "a"]),
-            ("a ready lost, s for=a lost, t for=a", ["a", "", ""]),
-            ("a ready lost, s for=a lost, t for=a ready", ["t", "s a", ""]),
-            ("a ready lost, s for=a lost, t for=a lost, u for=a lost", ["a", "", ""]),
-            ("s for=gone ready lost", ["s", "", "s"]),
+            ("a ready lost, s for=a deleted", ["a", "a", "a", "", ""]),
+            ("a ready lost, s for=a ready lost", ["a", "a", "a", "", ""]),
+            ("a ready lost, s for=a lost, t for=a", ["a", "a", "", "", ""]),
+            ("a ready lost, s for=a ready lost, t for=a ready", ["a", "t", "", "s", ""]),
+            ("a ready lost, s for=a lost, t for=a lost, u for=a lost", ["a", "a", "", "", ""]),
+            ("s for=gone ready lost", ["s", "s", "s", "", ""]),
             // Two leaders have made one each.
-            ("a ready lost, s for=a, t for=a", ["a", "t", ""]),
-            ("a for=b, b for=a, c for=c", ["a b c", "", ""]),
+            ("a ready lost, s for=a, t for=a", ["a", "a", "", "t", ""]),
+            ("a ready lost, s for=a, t for=a ready", ["a", "t", "", "s", ""]),
+            ("a for=b, b for=a, c for=c", ["a b c", "a b c", "", "", ""]),
         ] {
             let all: Vec<_> = pods.split(", ").map(pod).collect();
             let stranded = StrandedPods::of(all.iter().filter(|pod| pod.node_name == "lost"));
-            let SparePodPlan { replicas, obsolete, uncovered } = SparePodPlan::of(&all, &stranded, SlimPod::is_ready);
+            let plan = SparePodPlan::of(&all, &stranded, SlimPod::is_ready);
+            let serving = plan.replicas.iter().map(|replica| plan.serving(replica).clone()).collect();
             let names = |pods: Vec<Arc<SlimPod>>| pods.iter().map(|pod| &*pod.name).collect::<Vec<_>>().join(" ");
-            assert_eq!([replicas, obsolete, uncovered].map(names), wanted, "{pods}");
+            let found = [plan.replicas, serving, plan.uncovered, plan.obsolete, plan.superfluous];
+            assert_eq!(found.map(names), wanted, "{pods}");
         }
     }
 }
