@@ -27,7 +27,7 @@ impl Wildcard {
 #[derive(Clone, Debug)]
 pub struct WildcardRights {
     wildcards: ByHost<Wildcard>,
-    /// For each host, the namespaces that had it before its wildcard existed.
+    /// For each wildcard, the namespaces that had a name below it before it existed.
     earlier: HashMap<String, Vec<String>>,
 }
 
@@ -47,8 +47,8 @@ impl WildcardRights {
         }
     }
 
-    pub fn keep_for(&mut self, host: &str, namespace: &str) {
-        self.earlier.entry(host.to_owned()).or_default().push(namespace.to_owned());
+    pub fn add_earlier(&mut self, wildcard: String, namespace: &str) {
+        self.earlier.entry(wildcard).or_default().push(namespace.to_owned());
     }
 
     /// The most precise wildcard that includes a host in lower case.
@@ -59,7 +59,7 @@ impl WildcardRights {
     /// The wildcard that keeps the namespace from this host.
     pub fn find_obstacle(&self, host: &str, namespace: &str) -> Option<&Wildcard> {
         let wildcard = self.above(host).filter(|wildcard| !wildcard.is_open_to(namespace))?;
-        let was_earlier = self.earlier.get(host).is_some_and(|all| all.iter().any(|own| own == namespace));
+        let was_earlier = self.earlier.get(&wildcard.host).is_some_and(|all| all.iter().any(|own| own == namespace));
         (!was_earlier).then_some(wildcard)
     }
 

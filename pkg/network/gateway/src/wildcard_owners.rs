@@ -1,7 +1,8 @@
 //! The names below a wildcard belong to its namespace, and so does its certificate. Others need `coracle.io/shared-with`.
 //! No I/O.
 //!
-//! A namespace keeps a name that it had before the wildcard existed. Otherwise anybody could close the routes of all others.
+//! A wildcard does not keep out a namespace that had a name below it first. Otherwise anybody could close the routes of all
+//! others, or leave them no names for new ones.
 
 use std::sync::Arc;
 
@@ -49,7 +50,7 @@ impl<'a> HostUse<'a> {
                 self.report(wildcard, findings);
                 return false;
             }
-            rights.keep_for(self.host, namespace);
+            rights.add_earlier(wildcard.host.clone(), namespace);
         }
 
         if self.host.starts_with("*.") {
@@ -101,8 +102,10 @@ pub fn find_rights<'a>(
         return rights;
     }
 
-    // A wildcard comes before all that it includes.
-    uses.sort_by_key(|one| (!one.host.starts_with("*."), one.host.len(), one.by.creation_order()));
+    // A wildcard comes before all that it includes, and then the oldest name comes first.
+    uses.sort_by_key(|one| {
+        (if one.host.starts_with("*.") { one.host.len() } else { usize::MAX }, one.by.creation_order())
+    });
     for one in uses {
         one.enter(&mut rights, holders.get(one.host).map(|holder| holder.namespace.as_str()), findings);
     }

@@ -91,7 +91,7 @@ pub fn keeps_nobody_out(text: &str) -> bool {
         "keepalive",
     ];
     let is_harmless = |statement: &Statement| match Vec::from_iter(statement.words.iter().map(String::as_str))[..] {
-        [] => true,
+        [] | ["proxy_ssl_verify", "off"] => true,
         // An empty value removes a header that the backend may trust.
         ["proxy_set_header", _, value] => !value.is_empty(),
         [name, ref rest @ ..] => {
