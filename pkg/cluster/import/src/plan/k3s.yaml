@@ -18,6 +18,7 @@ metadata:
   namespace: kube-system
   labels: {expected: all}
   annotations: {objectset.rio.cattle.io/owner-gvk: "k3s.cattle.io/v1, Kind=Addon", objectset.rio.cattle.io/owner-name: monitoring}
+spec: {chart: grafana, failurePolicy: reinstall}
 ---
 {apiVersion: k3s.cattle.io/v1, kind: Addon, metadata: {name: monitoring, namespace: kube-system}}
 ---

@@ -48,6 +48,7 @@ fn nothing_runs_and_nothing_is_deleted_before_the_data_is_there() {
     let body = |name: &str| &plan.objects.iter().find(|object| describe(&object.body) == name).unwrap().body;
     assert_eq!(body("Deployment shop/web")["spec"]["replicas"], 0);
     assert!(switch::is_marked(body("HelmChart kube-system/grafana")));
+    assert_eq!(body("HelmChart kube-system/grafana")["spec"], json!({"chart": "grafana"}));
     assert!(body("Secret shop/tls")["metadata"]["ownerReferences"].is_null());
     let claim = body("PersistentVolumeClaim shop/db");
     assert!(volumes::is_incomplete(claim) && claim["spec"]["volumeName"].is_null(), "{claim}");
