@@ -138,8 +138,14 @@ impl ServerContext {
     /// Informers for a component that has to work after a start without a quorum. The store cannot help then: it does
     /// not know which entries after its last checkpoint are committed.
     pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
-        let directory = self.options.common.data_dir.join("server/last-known").join(component);
-        Informers::new(client, shutdown.clone()).saved_in(directory).encrypted_with(self.pki.secret_keys())
+        Informers::new(client, shutdown.clone())
+            .saved_in(self.last_known(component))
+            .encrypted_with(self.pki.secret_keys())
+    }
+
+    /// The directory of those objects.
+    pub fn last_known(&self, component: &str) -> std::path::PathBuf {
+        self.options.common.data_dir.join("server/last-known").join(component)
     }
 }
 

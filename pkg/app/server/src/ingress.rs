@@ -4,6 +4,7 @@ use agent::node::LocalNode;
 use client::Client;
 use client::election::{Election, lease_timings};
 use component_base::Shutdown;
+use component_base::cleanup::remove_tree;
 use component_base::task::supervise_to_end;
 use host::{data_plane, identity};
 use tokio::sync::watch;
@@ -23,11 +24,14 @@ pub fn start(
     let options = &context.current_options();
     let stop = shutdown.clone();
     let (has_routes, receiver) = watch::channel(false);
-    if options.disable_agent {
-        return receiver;
-    }
-    if is_disabled(options, "ingress") {
-        shutdown.spawn(gateway::end_detour());
+    if options.disable_agent || is_disabled(options, "ingress") {
+        // The saved objects include Secrets, which no new key would reach.
+        if let Err(error) = remove_tree(&context.last_known("gateway")) {
+            tracing::warn!(%error, "cannot delete the Ingress controller's copies of Secrets");
+        }
+        if !options.disable_agent {
+            shutdown.spawn(gateway::end_detour());
+        }
         return receiver;
     }
     let (certificate, key) = context.certificates.node_client_files();

@@ -31,6 +31,7 @@ pub fn run(directories: &NodeDirectories, scope: KillScope) -> anyhow::Result<()
     }
     if scope == KillScope::Everything {
         stop_service()?;
+        stop(&Process::matching(Process::is_relay)?, Signal::KILL, 10);
     }
 
     pods::stop_all(directories)?;

@@ -56,6 +56,11 @@ impl Process {
         self.arguments.windows(2).any(|pair| pair[0] == option && Path::new(&pair[1]) == value)
     }
 
+    /// The process that passes the clients of Ingresses on after a stop.
+    pub fn is_relay(&self) -> bool {
+        self.is_named("coracle") && self.arguments.get(1).is_some_and(|command| command == "ingress-relay")
+    }
+
     /// A server or an agent. An upgrade may have replaced its file.
     pub fn is_node(&self) -> bool {
         let is_coracle = |program: &Path| program.ends_with("coracle") || program.ends_with("coracle (deleted)");
