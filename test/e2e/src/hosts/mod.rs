@@ -55,6 +55,7 @@ mod permits;
 mod plugins;
 mod policies;
 mod power;
+mod protections;
 mod pulls;
 mod reboots;
 pub mod registry;

@@ -173,6 +173,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("neighbours_reach_only_published_ports", super::neighbours::reach_only_published_ports),
     ("an_upgrade_names_the_neighbours", super::neighbours::are_named_by_an_upgrade),
     ("secrets_stay_off_the_disks", super::secrets::copies::stay_off_the_disks),
+    ("written_protections_hold", super::protections::hold),
     ("nodes_keep_serving", super::serving::goes_on),
     ("nodes_are_load_balancers", balancers::serve),
     ("servers_without_nodes_reach_pods", joining::servers_without_nodes),
