@@ -122,7 +122,7 @@ fn route_by(neighbour: &Host, node: &Host) -> anyhow::Result<()> {
 }
 
 fn look(neighbour: &Host, arguments: &str) -> anyhow::Result<BTreeSet<String>> {
-    let script = repository().join("test/machine/checks/neighbour.py");
+    let script = repository().join("test/machine/neighbour.py");
     Ok(neighbour
         .run(&format!("/usr/bin/python3 {} {arguments}", script.display()))?
         .lines()
