@@ -73,7 +73,7 @@ pub struct NodeOptions {
     pub pod_mtu: Option<u32>,
     /// Addresses or CIDRs of further networks, such as a VPN, that may reach pods and cluster IPs through a node. Agents add
     /// the servers' list to their own at their next start
-    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = crate::trusted_proxies::parse_range)]
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_routed_network)]
     #[arg(add = CLUSTER.for_agents())]
     pub routed_networks: Vec<ipnet::IpNet>,
     /// UDP port of this node with --flannel-backend=wireguard-native
@@ -137,4 +137,26 @@ impl NodeOptions {
 pub struct ShutdownGraceError {
     total: Duration,
     critical: Duration,
+}
+
+/// Refuses an address with the length of its network, as `ip address` prints it. It would let in all of its neighbours too.
+fn parse_routed_network(text: &str) -> Result<ipnet::IpNet, String> {
+    let range = crate::trusted_proxies::parse_range(text)?;
+    if range != range.trunc() {
+        return Err(format!("write {} for that machine alone, or {} for its network", range.addr(), range.trunc()));
+    }
+    Ok(range)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_of_one_machine_does_not_open_its_network() {
+        assert_eq!(parse_routed_network("192.0.2.7").unwrap().to_string(), "192.0.2.7/32");
+        assert_eq!(parse_routed_network("192.0.2.0/24").unwrap().to_string(), "192.0.2.0/24");
+        let error = parse_routed_network("192.0.2.7/24").unwrap_err();
+        assert_eq!(error, "write 192.0.2.7 for that machine alone, or 192.0.2.0/24 for its network");
+    }
 }
