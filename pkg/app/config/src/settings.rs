@@ -77,7 +77,8 @@ pub fn to_values(pairs: &[String], file: Option<&PathBuf>) -> anyhow::Result<Set
     };
     let mut of_arguments = Settings::new();
     for pair in pairs {
-        let (key, text) = pair.split_once('=').context("give each setting as KEY=VALUE")?;
+        let (key, text) =
+            pair.split_once('=').context("give each setting as KEY=VALUE, and quote a value with spaces")?;
         let (value, _) = of_arguments.entry(key.to_owned()).or_insert((ConfigValue::Texts(Vec::new()), "set".into()));
         *value = value.clone().and(ConfigValue::Texts(vec![text.to_owned()]));
     }

@@ -233,7 +233,9 @@ fn judge(node: &Node, servers: &[&str]) -> Vec<Problem> {
         }
     }
     if is_silent(node) && !lacks_own_end && !node_faults::has(node, POD_NETWORK_UNREACHABLE) {
-        problems.push(problem(area::NODES, "Suspected", "most servers get no answer to their pings", &absence_remedy));
+        // Its heartbeats may still arrive.
+        let remedy = format!("{absence_remedy} If it runs, check that the firewalls let the pod network through.");
+        problems.push(problem(area::NODES, "Suspected", "most servers get no answer to their pings", &remedy));
     }
     problems
 }

@@ -295,11 +295,14 @@ async fn play_round(config: &Config, sockets: RoundSockets, targets: RoundTarget
 /// Empty if no chain is known to drop the packets of pods.
 fn advise_on_firewall(network: &NodeNetworkOptions) -> String {
     let obstacles = cni::firewall::obstacles(&network.cluster_cidr, &network.bridge);
-    let Some(first) = obstacles.first() else { return String::new() };
+    if obstacles.is_empty() {
+        return String::new();
+    }
+    let chains: Vec<&str> = obstacles.iter().map(|obstacle| obstacle.chain.as_str()).collect();
     let commands: Vec<String> = obstacles.iter().map(|obstacle| obstacle.commands.join(" && ")).collect();
     format!(
         "; its firewall drops pod traffic in {}.{REMEDY_MARK}Run `{}` on that machine, and add these rules to the firewall's own files.",
-        first.chain,
+        chains.join(" and "),
         commands.join(" && ")
     )
 }
