@@ -110,13 +110,15 @@ fn without_new_rules(old: &mut Value, new: &mut Value) {
     }
 }
 
-/// The conditions of HelmCharts have gained a field since 0.3.0. A server adds it some time after its start.
+/// The definitions of HelmCharts describe another default of `failurePolicy`, and their conditions have gained a field since
+/// 0.3.0. A server updates them some time after its start.
 fn without_new_chart_field(object: &mut Value) {
-    if object["metadata"]["name"] != "helmcharts.helm.cattle.io" {
+    if object["spec"]["group"] != "helm.cattle.io" {
         return;
     }
-    let status = &mut object["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"];
-    status["properties"]["conditions"]["items"]["properties"].as_object_mut().unwrap().remove("observedGeneration");
+    let fields = &mut object["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
+    fields["spec"]["properties"]["failurePolicy"]["description"].take();
+    fields["status"]["properties"]["conditions"]["items"]["properties"]["observedGeneration"] = Value::Null;
     let metadata = object["metadata"].as_object_mut().unwrap();
     metadata.retain(|field, _| !["generation", "managedFields", "resourceVersion"].contains(&field.as_str()));
 }
