@@ -11,11 +11,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Once;
 
 use ::nft::ADMITTED_MARK;
-use families::{Family, HasFamily as _};
+use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use netlink::rule::Diversion;
 
-use crate::{Error, NodeNetworkOptions, nft};
+use crate::{Error, nft};
 
 /// Who reaches pods and Services through this node, besides its own pods and programs.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -31,12 +31,17 @@ pub fn table(family: Family) -> String {
 }
 
 /// Recreates the tables.
-pub(crate) fn apply(options: &NodeNetworkOptions) -> Result<(), Error> {
+pub(crate) fn apply(
+    bridge: &str,
+    cluster_cidr: &PerFamily<IpNet>,
+    service_cidr: Option<&PerFamily<IpNet>>,
+    entrances: &Entrances,
+) -> Result<(), Error> {
     let of_family = |cluster: &IpNet| {
-        let services = options.service_cidr.as_ref().and_then(|ranges| ranges.get(cluster.family()));
-        script(&options.bridge, *cluster, services.copied(), &options.entrances)
+        let services = service_cidr.and_then(|ranges| ranges.get(cluster.family()));
+        script(bridge, *cluster, services.copied(), entrances)
     };
-    nft::apply(&options.cluster_cidr.iter().map(of_family).collect::<String>())
+    nft::apply(&cluster_cidr.iter().map(of_family).collect::<String>())
 }
 
 /// The first chain comes before the translation of Services, and the second after it. A machine whose own network overlaps
@@ -88,9 +93,9 @@ table {table} {{
 ///
 /// They go to a gateway that does not exist. A route that refuses them would also fail the kernel's check of the reverse path
 /// for every packet that a pod sends.
-pub(crate) fn divert_unmarked(options: &NodeNetworkOptions, bridge: u32) -> Result<(), Error> {
+pub(crate) fn divert_unmarked(pod_cidrs: &PerFamily<IpNet>, bridge: u32) -> Result<(), Error> {
     static LOGGED: Once = Once::new();
-    for range in options.pod_cidrs.iter() {
+    for range in pod_cidrs.iter() {
         let gateway: IpAddr = match range.family() {
             Family::V4 => Ipv4Addr::new(169, 254, 0, 67).into(),
             Family::V6 => Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0x67).into(),

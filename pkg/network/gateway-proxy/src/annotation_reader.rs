@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 
 use crate::notices::EventNotice;
-use crate::protections::{closes_if_unread, may_protect};
+use crate::protections::may_protect;
 use crate::ranges::parse_range;
 use crate::variables::VariableTemplate;
 
@@ -78,7 +78,8 @@ impl<'a> AnnotationReader<'a> {
         self.notices.push(if closes { EventNotice::Closed(problem) } else { EventNotice::Ignored(problem) });
     }
 
-    pub fn finish(mut self) -> Vec<EventNotice> {
+    /// Reports the annotations that nothing has read. `closes_if_unread` judges them by key and value.
+    pub fn finish(mut self, closes_if_unread: fn(&str, &str) -> bool) -> Vec<EventNotice> {
         for (key, value) in std::mem::take(&mut self.left) {
             self.report(
                 closes_if_unread(&key, value),

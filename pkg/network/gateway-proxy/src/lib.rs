@@ -54,6 +54,7 @@ pub mod traefik_routers;
 mod transport;
 pub mod trusted_proxies;
 pub mod types;
+pub mod unread;
 pub mod variables;
 pub mod wildcards;
 

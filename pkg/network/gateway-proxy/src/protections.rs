@@ -4,8 +4,6 @@
 
 use strsim::osa_distance;
 
-use crate::snippets::keeps_nobody_out;
-
 /// The ends of the domains under which ingress controllers have their annotations.
 const CONTROLLERS: [&str; 13] = [
     "ingress.kubernetes.io",
@@ -45,7 +43,7 @@ const LETTERS_PER_MISTAKE: usize = 5;
 pub const SHARED_WITH: &str = "coracle.io/shared-with";
 
 /// The letters and digits of a name, without its prefix and in lower case.
-fn letters_of(key: &str) -> String {
+pub(crate) fn letters_of(key: &str) -> String {
     let name = key.split_once('/').map_or(key, |(_, name)| name);
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
 }
@@ -86,11 +84,6 @@ pub fn asks_for_protection(key: &str, value: &str) -> bool {
     let is_off = ["false", "off", "none"].iter().any(|word| value.eq_ignore_ascii_case(word));
     let is_on = !value.is_empty() && (!is_off || letters_of(key).contains("allow"));
     (is_on && may_protect(key)) || value.eq_ignore_ascii_case("internal")
-}
-
-/// Whether a route must be closed if the gateway does not apply this annotation.
-pub fn closes_if_unread(key: &str, value: &str) -> bool {
-    asks_for_protection(key, value) && !(letters_of(key).contains("snippet") && keeps_nobody_out(value))
 }
 
 /// The annotations that may keep clients out, with whichever controller. The choice of HTTPS keeps nobody out.

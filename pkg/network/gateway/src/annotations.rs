@@ -13,12 +13,13 @@ use gateway_proxy::cors::CorsPolicy;
 use gateway_proxy::external_auth::AuthSettings;
 use gateway_proxy::guard::SourceRanges;
 use gateway_proxy::notices::EventNotice;
-use gateway_proxy::protections::{asks_for_protection, closes_if_unread, is_of_controller, may_protect, meant_name};
+use gateway_proxy::protections::{asks_for_protection, is_of_controller, may_protect, meant_name};
 use gateway_proxy::rewrites::{RewriteTarget, Rewrites};
 use gateway_proxy::rule::RequestLimits;
 use gateway_proxy::snippets::{Snippet, SnippetPlace};
 use gateway_proxy::target::is_host;
 use gateway_proxy::traefik_routers::RouterSettings;
+use gateway_proxy::unread::closes_if_unread;
 use gateway_proxy::variables::VariableTemplate;
 use http::{HeaderName, Method, StatusCode};
 
@@ -96,7 +97,7 @@ impl IngressSettings {
         }
         if reader.is_empty() {
             let https = usual_https(dialect);
-            return Self { dialect, https, notices: reader.finish(), ..Self::default() };
+            return Self { dialect, https, notices: reader.finish(closes_if_unread), ..Self::default() };
         }
         if has_client_certificates_off(annotations) {
             reader.skip(&format!("{NGINX}auth-tls-"));
@@ -138,7 +139,7 @@ impl IngressSettings {
             aliases: reader.nginx("server-alias", aliases).unwrap_or_default(),
             redirects_www: reader.nginx("from-to-www-redirect", flag) == Some(true),
             passes_tls: reader.nginx("ssl-passthrough", flag) == Some(true),
-            notices: reader.finish(),
+            notices: reader.finish(closes_if_unread),
         }
     }
 

@@ -6,18 +6,16 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use component_helpers::nodes::Node;
 use families::HasFamily as _;
 use gateway_proxy::site::ListenerAddress;
 use gateway_proxy::to_servers::GatewayServer;
 
-use crate::relay::{self, NodeCertificateFiles, RelayOrder};
+use crate::relay::{self, DETOUR_TIME, NodeCertificateFiles, RelayOrder};
 use crate::{Config, own_service};
 
 const TABLE: &str = "inet coracle_gateway";
-pub const DETOUR_TIME: Duration = Duration::from_secs(60);
 
 /// What a machine has served until it stops.
 pub struct Detour<'a> {

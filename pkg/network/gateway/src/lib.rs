@@ -51,6 +51,7 @@ mod sync;
 #[cfg(test)]
 mod tests;
 mod traefik_values;
+mod wildcard_certificates;
 mod wildcard_owners;
 mod writes;
 

@@ -21,8 +21,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use crate::detour::DETOUR_TIME;
-
+/// How long the kernel leads connections to the relay.
+pub const DETOUR_TIME: Duration = Duration::from_secs(60);
 const COMMAND: &str = "ingress-relay";
 /// The time for the process to start, and for a server to accept its greeting.
 const START_LIMIT: Duration = Duration::from_secs(3);

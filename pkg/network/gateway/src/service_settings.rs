@@ -9,6 +9,7 @@ use gateway_proxy::backend::scheme_protocol;
 use gateway_proxy::notices::EventNotice;
 use gateway_proxy::protections::is_of_controller;
 use gateway_proxy::types::Service;
+use gateway_proxy::unread::closes_if_unread;
 
 /// Each route to the Service has a copy of its settings.
 const BYTES_MAX: usize = 2 << 10;
@@ -39,7 +40,7 @@ impl ServiceSettings {
         Self {
             affinity: CookieAffinity::of_traefik(&mut reader, service),
             hides_host: reader.traefik("service.passhostheader", flag) == Some(false),
-            notices: reader.finish(),
+            notices: reader.finish(closes_if_unread),
         }
     }
 

@@ -74,7 +74,8 @@ struct PodStatus {
 client::cached!(Pod, "", "v1", "pods", at metadata);
 
 fn port(protocol: &str, number: u16) -> Option<Port> {
-    Some(Port { protocol: Protocol::parse(protocol)?, number }).filter(|_| number != 0)
+    let protocol = Protocol::parse(protocol)?;
+    (number != 0).then_some(Port { protocol, number })
 }
 
 impl ThisNode {

@@ -18,7 +18,7 @@ use crate::kubelet::Kubelet;
 use crate::pressure::{EvictionTrigger, PressureVerdict};
 use crate::thresholds::{self, EvictionSignal, ResourceShortage, SignalObservation};
 
-pub mod oom;
+mod oom;
 mod storage;
 mod usage;
 

@@ -1,18 +1,42 @@
 //! Pod lifecycle events: the pods that containers belong to, and their exits. Upstream's counterpart is
 //! `k8s.io/kubernetes/pkg/kubelet/pleg`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use cri::{RuntimeService, v1};
 use kubelet_base::names;
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
-use crate::eviction::oom::OomVictims;
-use crate::runtime::PodRuntimeStatus;
+use crate::runtime::{ContainerRunState, PodRuntimeStatus};
 
 /// The number of exits that a slow listener may miss before it has to ask the runtime.
 const EXITS: usize = 256;
+const VICTIMS_MAX: usize = 64;
+
+/// The cgroups of the latest processes that the kernel has killed for lack of memory.
+#[derive(Default)]
+pub struct OomVictims(Mutex<VecDeque<String>>);
+
+impl OomVictims {
+    pub fn add(&self, cgroup: &str) {
+        let mut victims = self.0.lock();
+        victims.retain(|known| known != cgroup);
+        victims.push_front(cgroup.to_owned());
+        victims.truncate(VICTIMS_MAX);
+    }
+
+    /// Gives the reason `OOMKilled` to the containers that have failed after a kill.
+    pub fn mark(&self, status: &mut PodRuntimeStatus) {
+        let victims = self.0.lock();
+        for container in &mut status.containers {
+            let has_failed = container.state == ContainerRunState::Exited && container.exit_code != 0;
+            if has_failed && victims.iter().any(|cgroup| cgroup.contains(&container.id)) {
+                "OOMKilled".clone_into(&mut container.reason);
+            }
+        }
+    }
+}
 
 /// Maps containers and sandboxes to their pods.
 pub struct Pleg {

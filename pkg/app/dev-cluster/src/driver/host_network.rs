@@ -75,7 +75,7 @@ pub(super) async fn create(cluster: &DevCluster) -> anyhow::Result<()> {
 async fn open_firewalls(cluster: &DevCluster) -> anyhow::Result<()> {
     let name = bridge(cluster);
     let mut changes = Vec::new();
-    for obstacle in cni::firewall::obstacles_of_network(cluster.subnet().into(), &name) {
+    for obstacle in cni::firewall::obstacles_of_network(cluster.subnet(), &name) {
         if !obstacle.is_opened_by_node {
             let remedy = obstacle.commands.join(" && ");
             tracing::warn!(

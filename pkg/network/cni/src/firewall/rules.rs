@@ -1,6 +1,7 @@
 //! What a firewall does with new connections to the machine, in one form for iptables and nftables.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
@@ -112,10 +113,10 @@ impl InputFilter {
         let mut others = std::mem::take(&mut self.chains);
         let mut waiting = vec![self.entry.clone()];
         while let Some(name) = waiting.pop() {
-            if !self.chains.contains_key(&name) {
-                let rules = others.remove(&name).unwrap_or_default();
+            if let Entry::Vacant(reached) = self.chains.entry(name) {
+                let rules = others.remove(reached.key()).unwrap_or_default();
                 waiting.extend(rules.iter().filter_map(Rule::target).map(str::to_owned));
-                self.chains.insert(name, rules);
+                reached.insert(rules);
             }
         }
         let has_drop = self.chains.values().flatten().any(|rule| rule.action == Action::Drop);

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use component_helpers::gateways::ADDRESS_ANNOTATIONS;
-use gateway_proxy::protections::{closes_if_unread, restrictions};
+use gateway_proxy::protections::restrictions;
+use gateway_proxy::unread::closes_if_unread;
 use serde::Deserialize;
 use serde_json::Value;
 

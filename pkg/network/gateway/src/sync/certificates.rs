@@ -18,7 +18,7 @@ use crate::gateway_api::{GatewayApiSnapshot, GatewayPlan};
 use crate::host_owners::HostOwners;
 use crate::path_routes::ServedIngresses;
 use crate::served_certificates::{CertificateFault, TlsHost};
-use crate::{ingress_certificates, wildcard_owners};
+use crate::{ingress_certificates, wildcard_certificates, wildcard_owners};
 
 pub(super) type Sites = BTreeMap<ListenerAddress, Option<ServerNames>>;
 
@@ -93,7 +93,7 @@ impl RouteController {
         let (Some(sources), Some(Some(names))) = (&self.sources, sites.get_mut(&https)) else { return };
         let mut all = ingress_certificates::wildcard_certificates(served, &sources.secrets, &mut self.certificates);
         all.extend(plan.into_iter().flat_map(|plan| plan.wildcard_certificates(https)));
-        wildcard_owners::withhold_certificates(served, &all, names, &self.self_signed, findings);
+        wildcard_certificates::withhold_certificates(served, &all, names, &self.self_signed, findings);
     }
 
     /// The hosts for which this gateway ends TLS.

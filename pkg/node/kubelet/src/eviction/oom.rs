@@ -3,26 +3,22 @@
 //! The kernel's log names each victim and the limit that was hit, with both versions of cgroups. The runtime knows less:
 //! it misses kills while it stalls, and with version 1 all that the machine's own shortage causes.
 
-use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
 
 use client::EventType;
 use kubelet_base::pod::PodExt as _;
-use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use tokio::io::unix::AsyncFd;
 
 use crate::kubelet::Kubelet;
-use crate::runtime::{ContainerRunState, PodRuntimeStatus};
 
 const KERNEL_LOG: &str = "/dev/kmsg";
 /// Its major and minor number. Some containers have a link to the console there, whose input is not ours to read.
 const KERNEL_LOG_DEVICE: (u32, u32) = (1, 11);
 /// The kernel refuses a read into less than a whole record.
 const RECORD_MAX: usize = 8192;
-const VICTIMS_MAX: usize = 64;
 
 /// One kill, as the kernel logs it.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,30 +52,6 @@ impl OomKill {
     /// the cgroup of the victim's pod.
     fn is_of_node(&self, pod_group: Option<&str>) -> bool {
         self.limited.as_ref().is_none_or(|limited| pod_group.is_some_and(|group| !limited.contains(group)))
-    }
-}
-
-/// The cgroups of the latest victims.
-#[derive(Default)]
-pub struct OomVictims(Mutex<VecDeque<String>>);
-
-impl OomVictims {
-    fn add(&self, cgroup: &str) {
-        let mut victims = self.0.lock();
-        victims.retain(|known| known != cgroup);
-        victims.push_front(cgroup.to_owned());
-        victims.truncate(VICTIMS_MAX);
-    }
-
-    /// Gives the reason `OOMKilled` to the containers that have failed after a kill.
-    pub fn mark(&self, status: &mut PodRuntimeStatus) {
-        let victims = self.0.lock();
-        for container in &mut status.containers {
-            let has_failed = container.state == ContainerRunState::Exited && container.exit_code != 0;
-            if has_failed && victims.iter().any(|cgroup| cgroup.contains(&container.id)) {
-                "OOMKilled".clone_into(&mut container.reason);
-            }
-        }
     }
 }
 
