@@ -113,7 +113,8 @@ fn without_new_rules(old: &mut Value, new: &mut Value) {
 /// The definitions of HelmCharts describe another default of `failurePolicy`, and their conditions have gained a field since
 /// 0.3.0. A server updates them some time after its start.
 fn without_new_chart_field(object: &mut Value) {
-    if object["spec"]["group"] != "helm.cattle.io" {
+    let name = object["metadata"]["name"].as_str();
+    if !matches!(name, Some("helmcharts.helm.cattle.io" | "helmchartconfigs.helm.cattle.io")) {
         return;
     }
     let fields = &mut object["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
