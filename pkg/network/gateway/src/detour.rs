@@ -1,6 +1,6 @@
 //! Where new connections go while this machine's Coracle restarts.
 //!
-//! The kernel passes them to the [relay](crate::relay), with their addresses and ports unchanged, so the machine's firewall
+//! The kernel passes them to the [relay], with their addresses and ports unchanged, so the machine's firewall
 //! judges them as before. Where that is not possible it drops their first packet, which clients repeat, instead of refusing
 //! them. The rules expire by themselves if no next process removes them.
 
