@@ -24,6 +24,7 @@ pub mod permits;
 mod pod_gate;
 mod prepare_host;
 pub mod reconnect;
+mod routed_networks;
 mod server_memory;
 mod services;
 pub mod start_check;
@@ -87,7 +88,6 @@ pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<
             earlier.node_addresses(&options.node, node.network.cluster_cidr.families(), Some(&options.server))?;
         node.options.flannel_backend = Some(info.flannel_backend.clone());
         node.options.images.embedded_registry |= info.embedded_registry;
-        node.options.routed_networks.extend(&info.routed_networks);
         node.disable.extend(info.disabled.iter().cloned());
         // The runtime's network plugins and its exemptions from proxies depend on these settings.
         let mut checked = CheckedNode::check(&node, CheckOccasion::Start).await?;
@@ -144,6 +144,12 @@ async fn serve(node: &LocalNode, checked: CheckedNode, joined: JoinedNode, serve
     let servers = joined.connect(&connections)?;
     reconnect::start_for_agent(&node.data_dir, joined.servers(), &connections);
     let addresses = follow_addresses(node, &connections);
+    let own_networks = node.options.routed_networks.clone();
+    connections.spawn_until_triggered(routed_networks::follow(
+        own_networks,
+        joined.routed_networks(),
+        node.routed_networks.clone(),
+    ));
 
     let (roots, identity) = joined.peer_tls();
     let connector = tunnel::ServerConnector::new(pki::tls::client_config(roots, Some(&identity))?);
@@ -155,6 +161,7 @@ async fn serve(node: &LocalNode, checked: CheckedNode, joined: JoinedNode, serve
         connector,
         servers: joined.servers(),
         addresses: addresses.clone(),
+        opened: joined.refresh(),
         shutdown: connections.clone(),
     };
     supervise("tunnel", &connections, move || keeper.clone().run());
@@ -218,6 +225,7 @@ fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
         is_server: false,
         is_backend_fixed: options.node.flannel_backend.is_some(),
         pod_transport: Default::default(),
+        routed_networks: watch::Sender::default(),
         kubelet_inlet: ::kubelet::KubeletInlet::default(),
         api_endpoints: watch::Sender::default(),
         dns_pod: Default::default(),

@@ -79,9 +79,10 @@ pub fn start_pods(
         }
         None => overlay::Uplink::Addresses(node.ips),
     };
-    let firewall = host_firewall(node, services, informers.clone(), closed_ports);
+    let pods = node.saved_informers("host-firewall", informers.client().clone(), shutdown);
+    let firewall = host_firewall(node, services, pods, closed_ports);
     let pod_network = PodNetwork {
-        routed_networks: IpNet::aggregate(&options.routed_networks),
+        routed_networks: node.routed_networks.subscribe(),
         has_firewall_table: firewall.has_begun.subscribe(),
         node_name: node.name.clone(),
         bin_dir: cni.bin.clone(),
@@ -155,7 +156,7 @@ struct PodNetwork {
     transport: watch::Receiver<Transport>,
     own_mtu: Option<u32>,
     uplink: overlay::Uplink,
-    routed_networks: Vec<IpNet>,
+    routed_networks: watch::Receiver<Vec<IpNet>>,
     has_firewall_table: watch::Receiver<bool>,
     /// Receives the settings whenever the node has set up other ranges.
     configured: watch::Sender<Option<cni::NodeNetworkOptions>>,
@@ -191,6 +192,7 @@ impl PodNetwork {
             netlink::Watch::open(|event| !matches!(event, Event::Link { name, .. } if name.starts_with("veth")))?;
         let mut forwarding = netlink::ForwardingWatch::open()?;
         let mut transports = self.transport.clone();
+        let mut routed_networks = self.routed_networks.clone();
         let mut options = self.options(cidrs).await;
         configure(&options, &mut rules).await?;
         tracing::info!(pod_cidr = %cidrs, "configured the bridge and the CNI plugin for pods");
@@ -211,6 +213,10 @@ impl PodNetwork {
                 Ok(()) = transports.changed() => {
                     have_links_changed = true;
                     due = Instant::now();
+                }
+                Ok(()) = routed_networks.changed() => {
+                    options.entrances = self.entrances();
+                    run_blocking(cni::repair_bridge, &options).await?;
                 }
                 () = forwarding.changed() => due = due.min(Instant::now() + SETTLE),
                 () = tokio::time::sleep_until(due.into()) => {
@@ -263,7 +269,10 @@ impl PodNetwork {
     }
 
     fn entrances(&self) -> Entrances {
-        Entrances { routed_networks: self.routed_networks.clone(), tunnels: overlay::tunnels(self.transport()) }
+        Entrances {
+            routed_networks: self.routed_networks.borrow().clone(),
+            tunnels: overlay::tunnels(self.transport()),
+        }
     }
 
     fn saved_cidrs_file(&self) -> PathBuf {

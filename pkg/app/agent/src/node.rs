@@ -33,6 +33,8 @@ pub struct LocalNode {
     pub is_backend_fixed: bool,
     /// The backend and the MTU in use, once the node runs. Unlike `options`, they follow the cluster's settings.
     pub pod_transport: tokio::sync::watch::Sender<overlay::Transport>,
+    /// The networks that may reach pods and cluster IPs. An agent adds the cluster's to those of `options`.
+    pub routed_networks: tokio::sync::watch::Sender<Vec<ipnet::IpNet>>,
     /// The pods of DNS and the gateway, under another network plugin.
     pub dns_pod: tokio::sync::watch::Sender<built_in_pods::LocalPod>,
     pub gateway_pod: tokio::sync::watch::Sender<built_in_pods::LocalPod>,

@@ -116,12 +116,9 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeCond
         ));
     }
 
-    let clients = proxy::ClusterIpClients {
-        bridge: cni::BRIDGE,
-        routed_networks: ipnet::IpNet::aggregate(&node.options.routed_networks),
-    };
     let config = proxy::Config {
-        cluster_ip_clients: (!node.has_other_plugin()).then_some(clients),
+        pod_bridge: (!node.has_other_plugin()).then_some(cni::BRIDGE),
+        routed_networks: node.routed_networks.subscribe(),
         api_endpoints: node.api_endpoints.subscribe(),
         informers,
         peers: node.peers.clone(),

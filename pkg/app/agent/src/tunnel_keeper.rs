@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::ServerList;
@@ -9,7 +10,7 @@ use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::http::BoxStream;
 use families::PerFamily;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tunnel::{AgentEnd, ServerConnector};
 
@@ -22,6 +23,8 @@ pub struct TunnelKeeper {
     pub connector: ServerConnector,
     pub servers: ServerList,
     pub addresses: watch::Receiver<PerFamily<IpAddr>>,
+    /// Is notified of each new tunnel. Servers restart to change their settings, so the cluster info may be outdated then.
+    pub opened: Arc<Notify>,
     pub shutdown: Shutdown,
 }
 
@@ -34,6 +37,7 @@ impl TunnelKeeper {
         loop {
             changes.mark_unchanged();
             if let Some(stream) = self.open().await {
+                self.opened.notify_one();
                 std::mem::take(&mut replaced).trigger();
                 let serving = self.end.serve(stream, replaced.clone());
                 let serving = self.shutdown.spawn_until_triggered(async move {

@@ -72,9 +72,9 @@ pub struct NodeOptions {
     #[arg(add = CLUSTER_LOOPS.spreading())]
     pub pod_mtu: Option<u32>,
     /// Addresses or CIDRs of further networks, such as a VPN, that may reach pods and cluster IPs through a node. Agents add
-    /// the servers' list to their own at their next start
+    /// the servers' list to their own
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_routed_network)]
-    #[arg(add = CLUSTER.for_agents())]
+    #[arg(add = CLUSTER)]
     pub routed_networks: Vec<ipnet::IpNet>,
     /// UDP port of this node with --flannel-backend=wireguard-native
     #[arg(long, value_name = "PORT", default_value_t = 51820, value_parser = clap::value_parser!(u16).range(1..))]

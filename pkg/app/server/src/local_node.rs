@@ -45,6 +45,7 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
         is_server: true,
         is_backend_fixed: false,
         pod_transport: Default::default(),
+        routed_networks: tokio::sync::watch::Sender::new(ipnet::IpNet::aggregate(&options.node.routed_networks)),
         kubelet_inlet: kubelet::KubeletInlet::default(),
         api_endpoints: Default::default(),
         dns_pod: Default::default(),

@@ -1,7 +1,7 @@
-//! Keeps a running agent's client certificate and CAs valid.
+//! Keeps a running agent's client certificate valid, and its CAs and routed networks up to date.
 //!
-//! The agent asks a server when its certificate is due, when its clock jumps, and when a request is rejected. The
-//! servers' clock decides what is due, because they verify the certificates.
+//! The agent asks a server when its certificate is due, when its clock jumps, when a request is rejected, and when the
+//! cluster's settings may have changed. The servers' clock decides what is due, because they verify the certificates.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,8 +10,9 @@ use std::time::Duration;
 use client::Client;
 use component_base::clock;
 use component_base::lasting::ProblemKind;
+use ipnet::IpNet;
 use pki::{Roots, TlsIdentity};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::admission::{CredentialVerdict, NodeAdmission};
@@ -50,12 +51,17 @@ pub(crate) struct NodeCredentials {
     pub clients: Roots,
     /// `None` until a server has accepted this node. Changes with each check that finds it accepted.
     pub accepted: watch::Sender<Option<ServerTime>>,
+    /// The cluster's setting `routed-networks`.
+    pub routed_networks: watch::Sender<Vec<IpNet>>,
+    /// Asks for a check, because the cluster info may be outdated.
+    pub refresh: Arc<Notify>,
     /// Held while the cluster info is read and applied, so that an older one does not overwrite a newer one.
     pub updating: Mutex<()>,
 }
 
 impl NodeCredentials {
     pub fn trust(&self, info: &ClusterInfo) -> Result<(), Error> {
+        self.routed_networks.send_replace(info.routed_networks.clone());
         self.clients.replace(pki::tls::certs_from_pem(info.client_ca.as_bytes())?, &info.admin_epoch)?;
         self.admission.cluster.follow(info)
     }
@@ -71,6 +77,7 @@ impl NodeCredentials {
                 () = sleep(wait) => {}
                 _ = jumps.changed() => {}
                 _ = rejections.changed() => {}
+                () = self.refresh.notified() => {}
             }
             match self.check(&client).await {
                 Ok(time) => {

@@ -11,8 +11,9 @@ use client::{Informers, ServerBalancer};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use futures::future::BoxFuture;
+use ipnet::IpNet;
 use pki::{ClientVerifier, JoinToken, Leaf, TlsIdentity};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 pub use crate::admission::ReadToken;
@@ -166,6 +167,8 @@ impl JoinedNode {
             own: TlsIdentity::new(leaf)?,
             clients: pki::Roots::new(pki::tls::certs_from_pem(info.client_ca.as_bytes())?)?,
             accepted: watch::Sender::new(is_accepted.then(|| ServerTime::of(&info))),
+            routed_networks: watch::Sender::default(),
+            refresh: Arc::default(),
             updating: tokio::sync::Mutex::default(),
         };
         credentials.trust(&info)?;
@@ -198,6 +201,16 @@ impl JoinedNode {
     /// The servers that this node tries.
     pub fn servers(&self) -> client::ServerList {
         self.credentials.admission.cluster.servers().clone()
+    }
+
+    /// The cluster's setting `routed-networks`. It is marked as changed whenever the node has read the cluster info.
+    pub fn routed_networks(&self) -> watch::Receiver<Vec<IpNet>> {
+        self.credentials.routed_networks.subscribe()
+    }
+
+    /// A notification makes the connected node read and save the cluster info again. It retries until a server answers.
+    pub fn refresh(&self) -> Arc<Notify> {
+        self.credentials.refresh.clone()
     }
 
     /// The CAs of other kubelets, and the identity that this node shows them. Both stay up to date.

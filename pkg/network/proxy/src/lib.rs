@@ -40,7 +40,6 @@ use tokio::sync::watch;
 
 pub use health::HEALTH_PORT;
 pub use nft::Error;
-pub use strangers::ClusterIpClients;
 
 /// The Node condition that is `True` while the proxy cannot apply its rules.
 pub const CONDITION: &str = failover::node_faults::SERVICE_PROXY_UNAVAILABLE;
@@ -58,8 +57,11 @@ pub struct Config {
     pub own_addresses: BTreeSet<IpAddr>,
     /// Unless it is empty, this replaces the endpoints of the Service `kubernetes`.
     pub api_endpoints: watch::Receiver<Vec<std::net::SocketAddr>>,
-    /// `None` under another network plugin, whose pods the proxy cannot tell from other machines.
-    pub cluster_ip_clients: Option<ClusterIpClients>,
+    /// The interface of this node's pods. `None` under another network plugin, whose pods the proxy cannot tell from other
+    /// machines.
+    pub pod_bridge: Option<&'static str>,
+    /// The further networks that may use cluster IPs.
+    pub routed_networks: watch::Receiver<Vec<IpNet>>,
     /// Says which machines to avoid.
     pub peers: Peers,
     /// Receives whether the rules are in force, or why not.

@@ -24,6 +24,7 @@ use crate::metrics;
 use crate::model::compute_ports;
 use crate::node::ThisNode;
 use crate::ruleset;
+use crate::strangers;
 use crate::table::NftTable;
 use crate::types::Node;
 
@@ -60,6 +61,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let node = ThisNode::new(&config.node_name, nodes.store().get("", &config.node_name).as_deref());
     let mut unreachable = config.peers.subscribe();
     let mut api_endpoints = config.api_endpoints.clone();
+    let mut routed_networks = config.routed_networks.clone();
     let mut proxy = Proxy::new(config, node, services.store(), by_service);
     proxy.on_peers(&slices.store());
     let mut due = Instant::now();
@@ -71,6 +73,10 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             Some(change) = slice_changes.next() => Some(services_of(&change)),
             Some(change) = node_changes.next() => Some(proxy.on_node(change.new.as_deref())),
             Ok(()) = api_endpoints.changed() => Some(vec![api_service::key()]),
+            Ok(()) = routed_networks.changed() => {
+                proxy.tables.iter_mut().for_each(NftTable::forget_applied);
+                Some(Vec::new())
+            }
             Ok(()) = unreachable.changed() => Some(proxy.on_peers(&slices.store())),
             () = tables.removed() => {
                 proxy.on_rules_removed();
@@ -108,7 +114,9 @@ fn take_script(table: &mut NftTable, present: &TableObjects, config: &Config) ->
     let mut script = table.take_script(present)?;
     if is_new {
         script.extend((family == Family::V4).then(|| nft::loopback::script(&ruleset::table(family), "")));
-        script.extend(config.cluster_ip_clients.as_ref().map(|clients| clients.script(family)));
+        script.extend(
+            config.pod_bridge.map(|bridge| strangers::script(family, bridge, &config.routed_networks.borrow())),
+        );
     }
     Some(script)
 }

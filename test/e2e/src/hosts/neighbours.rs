@@ -53,7 +53,8 @@ pub fn reach_only_published_ports() -> anyhow::Result<()> {
         step("an isolated pod gets no broadcasts", || broadcasts(&k, &hosts[1]))?;
         step("the firewall wins", || firewall_wins(&k, &mut hosts[0], &neighbour))?;
         step("the loss of all rules opens nothing", || rules_are_lost(hosts, &neighbour))?;
-        step("a routed network gets in", || routed(hosts, &neighbour))
+        step("a routed network gets in", || routed(hosts, &neighbour))?;
+        step("a removed network stays out", || removed(&k, hosts, &neighbour))
     })
 }
 
@@ -248,18 +249,25 @@ fn rules_are_lost(hosts: &mut [Host], neighbour: &Host) -> anyhow::Result<()> {
     hosts[1].relaunch()
 }
 
-fn routed(hosts: &mut [Host], neighbour: &Host) -> anyhow::Result<()> {
+fn routed(hosts: &[Host], neighbour: &Host) -> anyhow::Result<()> {
     hosts[0].coracle(&format!("settings set routed-networks={}", neighbour.address))?;
-    hosts[1].terminate()?;
-    hosts[1].relaunch()?;
     let pods = hosts[0].kubectl()?.run("get pods -o jsonpath={..status.podIP}")?;
-    for router in &*hosts {
+    for router in hosts {
         route_by(neighbour, router)?;
         for (address, port) in
             pods.split(' ').map(|pod| (pod, 8080)).chain([("10.43.0.80", 8000), ("10.44.0.80", 8000)])
         {
             eventually(|| ask(neighbour, address, port))?;
         }
+    }
+    Ok(())
+}
+
+fn removed(k: &Kubectl, hosts: &[Host], neighbour: &Host) -> anyhow::Result<()> {
+    hosts[0].coracle("settings unset routed-networks")?;
+    for router in hosts {
+        eventually(|| is_closed(k, router, neighbour))?;
+        eventually(|| ask(router, "10.44.0.80", 8000))?;
     }
     Ok(())
 }
