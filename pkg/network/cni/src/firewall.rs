@@ -15,8 +15,8 @@ mod rules;
 mod table;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::Path;
+use std::{fmt, io};
 
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
@@ -67,15 +67,26 @@ pub struct Firewalls {
 }
 
 impl Firewalls {
-    /// `pods` and `services` are the cluster's ranges, and `data_dir` is that of the plugin. Blocks.
-    pub fn read(pods: IpNet, services: Option<IpNet>, data_dir: &Path) -> Self {
-        let mut for_programs = input_filters(pods.family());
+    /// Those of each family. `pods` and `services` are the cluster's ranges, and `data_dir` is that of the plugin. Blocks.
+    ///
+    /// Fails if a part of them cannot be read, because a copy of the rest would open what that part closes.
+    pub fn read(
+        pods: &PerFamily<IpNet>,
+        services: Option<&PerFamily<IpNet>>,
+        data_dir: &Path,
+    ) -> io::Result<Vec<Self>> {
+        let services_of = |pods: &IpNet| services?.get(pods.family()).copied();
+        pods.iter().map(|pods| Self::of_family(*pods, services_of(pods), data_dir)).collect()
+    }
+
+    fn of_family(pods: IpNet, services: Option<IpNet>, data_dir: &Path) -> io::Result<Self> {
+        let mut for_programs = input_filters(pods.family())?;
         for filter in &mut for_programs {
             firewalld::leave_out_own_rules(filter, pods, &data_dir.join(NOTE));
         }
         let after_routing = for_programs.iter().filter(|filter| !filter.is_before_routing);
         let for_pods = after_routing.filter_map(InputFilter::for_pods).collect();
-        Self { pods, services, for_programs, for_pods }
+        Ok(Self { pods, services, for_programs, for_pods })
     }
 
     pub fn family(&self) -> Family {
@@ -105,22 +116,22 @@ impl Firewalls {
 }
 
 /// The access of outside clients to TCP ports of programs on the machine. No client has an address in the `inner` ranges.
-pub fn port_access(ports: &[u16], family: Family, inner: &[IpNet]) -> Vec<PortAccess> {
-    let filters = input_filters(family);
+pub fn port_access(ports: &[u16], family: Family, inner: &[IpNet]) -> io::Result<Vec<PortAccess>> {
+    let filters = input_filters(family)?;
     let access =
         |port: &u16| NewConnection { port: Port::tcp(*port), clients: Clients::Outside(inner) }.through(&filters);
-    ports.iter().map(access).collect()
+    Ok(ports.iter().map(access).collect())
 }
 
-fn input_filters(family: Family) -> Vec<InputFilter> {
-    let mut tables = nftables::foreign_tables();
-    let of_iptables = IptablesFilter::read_all(family, &tables);
+fn input_filters(family: Family) -> io::Result<Vec<InputFilter>> {
+    let mut tables = nftables::foreign_tables()?;
+    let of_iptables = IptablesFilter::read_all(family, &tables)?;
     let ip = nft::prefix(family);
     tables.retain(|table| table.split_once(' ').is_some_and(|(kind, _)| [ip, "inet"].contains(&kind)));
     if of_iptables.iter().any(|filter| !filter.is_legacy) {
         tables.retain(|table| *table != format!("{ip} filter"));
     }
-    of_iptables.iter().filter_map(iptables_input::read).chain(nftables_input::read(&tables, family)).collect()
+    Ok(of_iptables.iter().filter_map(iptables_input::read).chain(nftables_input::read(&tables, family)?).collect())
 }
 
 /// A chain that drops whatever it does not allow, and does not allow pods.
@@ -145,10 +156,10 @@ pub fn obstacles_of_network(network: IpNet, bridge: &str) -> Vec<FirewallObstacl
 }
 
 fn closed_chains(hooks: hook::Hooks, ranges: &PerFamily<IpNet>, bridge: &str) -> Vec<FirewallObstacle> {
-    let tables = nftables::foreign_tables();
+    let tables = nftables::foreign_tables().unwrap_or_default();
     let mut all = Vec::new();
     for range in ranges.iter() {
-        let filters = IptablesFilter::read_all(range.family(), &tables);
+        let filters = IptablesFilter::read_all(range.family(), &tables).unwrap_or_default();
         all.extend(
             filters.iter().flat_map(|filter| filter.closed_chains(hooks, *range)).map(|chain| FirewallObstacle {
                 chain: chain.name,
@@ -171,9 +182,9 @@ fn closed_chains(hooks: hook::Hooks, ranges: &PerFamily<IpNet>, bridge: &str) ->
 /// Lets through iptables what pods need. Call it after [`Firewalls::enforce`], which marks those packets. Pods may work even
 /// if this fails, so a failure is only logged.
 pub fn open_iptables(cluster: &PerFamily<IpNet>) {
-    let tables = nftables::foreign_tables();
+    let tables = nftables::foreign_tables().unwrap_or_default();
     for range in cluster.iter() {
-        for filter in IptablesFilter::read_all(range.family(), &tables) {
+        for filter in IptablesFilter::read_all(range.family(), &tables).unwrap_or_default() {
             if filter.open(hook::FOR_NODE, *range) {
                 tracing::info!(cluster = %range, program = filter.program, "the host's firewall drops packets by default; allowed pod traffic");
             }
@@ -184,7 +195,7 @@ pub fn open_iptables(cluster: &PerFamily<IpNet>) {
 /// The same for firewalld. Returns false while that has rules but does not answer, as during its start.
 pub fn open_firewalld(cluster: &PerFamily<IpNet>, data_dir: &Path) -> bool {
     firewalld::trust(cluster, &data_dir.join(NOTE))
-        || !nftables::foreign_tables().iter().any(|table| table == nftables::FIREWALLD)
+        || !nftables::foreign_tables().is_ok_and(|tables| tables.iter().any(|table| table == nftables::FIREWALLD))
 }
 
 /// The rules of the legacy backend of iptables, to notice their changes. It runs no program unless that backend is in use.
@@ -193,15 +204,15 @@ pub struct LegacyRules(Vec<IptablesFilter>);
 
 impl LegacyRules {
     pub fn read(cluster: &PerFamily<IpNet>) -> Self {
-        Self(cluster.families().flat_map(|family| IptablesFilter::read_all(family, &[])).collect())
+        Self(cluster.families().flat_map(|family| IptablesFilter::read_all(family, &[]).unwrap_or_default()).collect())
     }
 }
 
 /// Removes what [`open_iptables`] and [`open_firewalld`] have added.
 pub fn forget_pods(data_dir: &Path) {
-    let tables = nftables::foreign_tables();
+    let tables = nftables::foreign_tables().unwrap_or_default();
     for family in [Family::V4, Family::V6] {
-        for filter in IptablesFilter::read_all(family, &tables) {
+        for filter in IptablesFilter::read_all(family, &tables).unwrap_or_default() {
             filter.delete_own_rules();
         }
     }

@@ -1,6 +1,7 @@
 //! The loop: it reads the firewalls when they change, and writes our table when they or the ports for pods do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use cni::BRIDGE;
 use cni::firewall::{self, FirewallObstacle, Firewalls, LegacyRules, Port};
 use component_base::clock::until_beat;
 use component_base::task::spawn_blocking;
-use families::HasFamily as _;
 use nft::RulesetWatch;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -22,7 +22,8 @@ const SETTLE: Duration = Duration::from_millis(300);
 /// The interval between two looks at the legacy backend of iptables, which has no events, and between two attempts.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The time for the first lists. With a part of the objects, the table would close ports that pods use.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Without a server, their saved copies arrive after a second.
+const PATIENCE: Duration = Duration::from_secs(3);
 
 pub async fn run(config: Config) -> Result<(), Error> {
     let cluster = config.node.cluster_cidr;
@@ -47,7 +48,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
             }
             () = sleep_until(next_look) => {
                 next_look = Instant::now() + until_beat(INTERVAL);
-                if !keeper.is_settled || keeper.written.is_none() || keeper.have_legacy_rules_changed().await? {
+                if keeper.has_work_left() || keeper.have_legacy_rules_changed().await? {
                     due = Some(Instant::now());
                 }
             }
@@ -64,8 +65,10 @@ pub async fn run(config: Config) -> Result<(), Error> {
 
 struct Keeper {
     config: Config,
-    /// Those of each family.
+    /// Those of each family, as they were last read.
     firewalls: Arc<[Firewalls]>,
+    /// Why the last attempt to read them has failed.
+    unreadable: Option<String>,
     legacy_rules: LegacyRules,
     /// Whether firewalld has answered, if the machine has it.
     is_settled: bool,
@@ -85,6 +88,7 @@ impl Keeper {
         Self {
             config,
             firewalls: Arc::default(),
+            unreadable: None,
             legacy_rules: LegacyRules::default(),
             is_settled: true,
             logged: Vec::new(),
@@ -94,6 +98,10 @@ impl Keeper {
             written: None,
             failure: None,
         }
+    }
+
+    fn has_work_left(&self) -> bool {
+        !self.is_settled || self.written.is_none() || self.unreadable.is_some()
     }
 
     async fn have_legacy_rules_changed(&mut self) -> Result<bool, Error> {
@@ -109,12 +117,10 @@ impl Keeper {
         let Config { node, service_cidr, data_dir, .. } = self.config.clone();
         let cluster = node.cluster_cidr;
         let directory = data_dir.clone();
-        let read =
-            move |pods: &ipnet::IpNet| Firewalls::read(*pods, service_cidr.get(pods.family()).copied(), &directory);
-        self.firewalls = spawn_blocking(move || cluster.iter().map(read).collect()).await?;
+        self.take_reading(spawn_blocking(move || Firewalls::read(&cluster, Some(&service_cidr), &directory)).await?);
         if self.watches.is_none() && !self.firewalls.iter().all(Firewalls::close_nothing) {
             let watches = self.watches.insert(PortWatches::start(&self.config));
-            // Without a server, the rest arrives later.
+            // Without a server and a copy, the rest arrives later.
             let _ = timeout(PATIENCE, watches.synced()).await;
             self.take_waiting_changes();
         }
@@ -141,6 +147,23 @@ impl Keeper {
         self.is_settled = is_settled;
         self.logged = obstacles;
         Ok(())
+    }
+
+    /// After a failure, the last rules that were read stay in force. Without any, there is no table, so no outside client
+    /// reaches a pod.
+    fn take_reading(&mut self, reading: io::Result<Vec<Firewalls>>) {
+        self.unreadable = None;
+        match reading {
+            Ok(firewalls) => self.firewalls = firewalls.into(),
+            Err(error) => {
+                if client::should_log("reading the host's firewall") {
+                    tracing::error!(%error, "cannot read the host's firewall; retrying");
+                }
+                self.unreadable = Some(format!(
+                    "it cannot read its firewall, so node ports, load balancers and host ports do not follow it: {error}"
+                ));
+            }
+        }
     }
 
     /// Returns whether any ports have changed.
@@ -188,7 +211,8 @@ impl Keeper {
     }
 
     fn report(&self) {
-        let cause = self.failure.clone().or_else(|| report::describe(self.closed.values().flatten()));
+        let failure = self.unreadable.clone().or_else(|| self.failure.clone());
+        let cause = failure.or_else(|| report::describe(self.closed.values().flatten()));
         self.config.fault.send_if_modified(|known| std::mem::replace(known, cause) != *known);
     }
 }

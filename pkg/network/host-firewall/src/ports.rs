@@ -8,7 +8,8 @@ use component_helpers::services::{EndpointSlice, INGRESS_ON_AGENTS, Service};
 use families::PerFamily;
 use ipnet::IpNet;
 use nft::Protocol;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 const GATEWAY_SERVICE: (&str, &str) = ("kube-system", "coracle-gateway");
 /// The label of the slices whose endpoints are pods. Anybody may write others by hand.
@@ -41,7 +42,7 @@ pub struct Pod {
     status: PodStatus,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 struct PodSpec {
     host_network: bool,
@@ -49,13 +50,13 @@ struct PodSpec {
     init_containers: Vec<Container>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 struct Container {
     ports: Vec<ContainerPort>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ContainerPort {
     protocol: String,
@@ -65,13 +66,21 @@ struct ContainerPort {
     host_ip: String,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 struct PodStatus {
     phase: String,
 }
 
-client::cached!(Pod, "", "v1", "pods", at metadata);
+client::cached!(Pod, "", "v1", "pods", at metadata; saved as saved_form);
+
+/// Keeps the pods' variables and commands off the disk.
+fn saved_form(object: &str) -> serde_json::Result<String> {
+    let Pod { metadata, spec, status } = apimachinery::json::from_str(object)?;
+    let ObjectMeta { name, namespace, resource_version, .. } = metadata;
+    let metadata = json!({"name": name, "namespace": namespace, "resourceVersion": resource_version});
+    Ok(json!({"metadata": metadata, "spec": spec, "status": status}).to_string())
+}
 
 fn port(protocol: &str, number: u16) -> Option<Port> {
     let protocol = Protocol::parse(protocol)?;
@@ -175,6 +184,14 @@ mod tests {
             let ports = agent().ports_of_slice(&from_value(slice).unwrap());
             assert_eq!(ports.for_pods == [Port::tcp(22)], is_open, "{manager} {node} {address}");
         }
+    }
+
+    #[test]
+    fn the_saved_form_has_the_ports_and_no_variables() {
+        let container = json!({"ports": [{"containerPort": 80}], "env": [{"name": "A", "value": "hunter2"}]});
+        let saved = saved_form(&json!({"spec": {"hostNetwork": true, "containers": [container]}}).to_string()).unwrap();
+        assert!(!saved.contains("hunter2"), "{saved}");
+        assert_eq!(serde_json::from_str::<Pod>(&saved).unwrap().ports().for_pods, [Port::tcp(80)]);
     }
 
     #[test]

@@ -133,8 +133,8 @@ fn options(dir: &Path, pods: &str, cluster: &str, services: &str) -> cni::NodeNe
 
 /// Sets the node up as its components do. Pods may use its port 80.
 fn configure(options: &cni::NodeNetworkOptions) -> Result<(), cni::Error> {
-    for pods in options.cluster_cidr.iter() {
-        Firewalls::read(*pods, None, &options.data_dir).enforce(&options.bridge, &[Port::tcp(80)].into())?;
+    for firewalls in Firewalls::read(&options.cluster_cidr, None, &options.data_dir).unwrap() {
+        firewalls.enforce(&options.bridge, &[Port::tcp(80)].into())?;
     }
     cni::firewall::open_iptables(&options.cluster_cidr);
     cni::configure(options)

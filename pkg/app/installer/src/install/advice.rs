@@ -72,7 +72,7 @@ impl FirewallCommands {
     fn of_rules(tcp: &[u16]) -> Self {
         let closed = |ports: &[u16]| {
             let command = |access| if let PortAccess::Closed(command) = access { Some(command) } else { None };
-            Vec::from_iter(port_access(ports, Family::V4, &[]).into_iter().filter_map(command))
+            Vec::from_iter(port_access(ports, Family::V4, &[]).into_iter().flatten().filter_map(command))
         };
         Self {
             name: "A firewall",

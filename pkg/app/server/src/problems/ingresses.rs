@@ -47,7 +47,8 @@ pub async fn add_own(context: &ServerContext, is_alone: bool, findings: &mut Ser
     let inner: Vec<_> =
         options.network.cluster_cidr.iter().chain(options.network.service_cidr.iter()).copied().collect();
     let asked = ports.clone();
-    let Ok(Ok(access)) = timeout(LIMIT, spawn_blocking(move || port_access(&asked, address.family(), &inner))).await
+    let Ok(Ok(Ok(access))) =
+        timeout(LIMIT, spawn_blocking(move || port_access(&asked, address.family(), &inner))).await
     else {
         let unchecked =
             Problem::unchecked(area::NETWORK, &format!("the firewall of {name}"), "its programs do not answer");

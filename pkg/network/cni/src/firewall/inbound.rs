@@ -237,7 +237,11 @@ mod tests {
             ] {
                 let chain = format!("chain in {{ type filter hook input priority 0; policy {policy}; {rule}; }};");
                 ::netns::run("nft", &["-f", "-"], &format!("flush ruleset\ntable inet f {{ {OTHERS} {chain} }}\n"));
-                assert_eq!(access(&nftables_input::read(&["inet f".to_owned()], Family::V4)), expected, "{rule}");
+                assert_eq!(
+                    access(&nftables_input::read(&["inet f".to_owned()], Family::V4).unwrap()),
+                    expected,
+                    "{rule}"
+                );
             }
         });
     }

@@ -1,11 +1,13 @@
 //! The table `filter` of iptables, with either backend. Docker and ufw set the policy DROP there; the images of Red Hat and
 //! Oracle Cloud end their chains with a REJECT.
 
+use std::io::{self, ErrorKind};
+
 use families::Family;
 use ipnet::IpNet;
 
 use super::hook::{Hooks, JUMPS_MAX, Opening, PacketEnd};
-use crate::program::{answer, feed};
+use crate::program::{feed, output};
 
 /// It marks our rules.
 const COMMENT: &str = "coracle pods";
@@ -36,18 +38,29 @@ struct OwnRule {
 
 impl IptablesFilter {
     /// Reads the backends that have the table; asking another one would load its modules. `tables` are those of nftables.
-    pub fn read_all(family: Family, tables: &[String]) -> Vec<Self> {
-        let ip = nft::prefix(family);
-        let backends = [("nft", tables.contains(&format!("{ip} filter"))), ("legacy", is_legacy_in_use(family))];
-        let read = |(backend, _)| {
-            [format!("{ip}tables-{backend}"), format!("{ip}tables")].into_iter().find_map(|program| {
-                let listing = answer(&program, &["-w", "5", "-S"])?;
-                Some(Self::parse(program, backend == "legacy", &listing))
-            })
-        };
-        let mut all: Vec<Self> = backends.into_iter().filter(|(_, is_in_use)| *is_in_use).filter_map(read).collect();
+    pub fn read_all(family: Family, tables: &[String]) -> io::Result<Vec<Self>> {
+        let mut all = Vec::new();
+        // iptables refuses a table of this name that was written with nft. It is then read like other tables of nftables.
+        if tables.contains(&format!("{} filter", nft::prefix(family))) {
+            all.extend(Self::read(family, "nft").ok().flatten());
+        }
+        if is_legacy_in_use(family) {
+            all.extend(Self::read(family, "legacy")?);
+        }
         all.dedup_by(|one, other| one.program == other.program);
-        all
+        Ok(all)
+    }
+
+    /// Returns `None` on a machine without iptables.
+    fn read(family: Family, backend: &str) -> io::Result<Option<Self>> {
+        let ip = nft::prefix(family);
+        for program in [format!("{ip}tables-{backend}"), format!("{ip}tables")] {
+            match output(&program, &["-w", "5", "-S"]) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                listing => return Ok(Some(Self::parse(program, backend == "legacy", &listing?))),
+            }
+        }
+        Ok(None)
     }
 
     pub fn parse(program: String, is_legacy: bool, listing: &str) -> Self {

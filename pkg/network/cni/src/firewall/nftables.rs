@@ -1,21 +1,23 @@
 //! Finds the chains in other programs' tables of nftables that drop pod traffic.
 
+use std::io;
+
 use families::HasFamily as _;
 use ipnet::IpNet;
 
 use super::hook::{FROM_PODS, Hooks, JUMPS_MAX, Opening, PacketEnd, TO_PODS};
-use crate::program::answer;
+use crate::program::{answer, output};
 
 pub const FIREWALLD: &str = "inet firewalld";
 
 /// The family and name of each table that is not ours.
-pub fn foreign_tables() -> Vec<String> {
-    let listing = answer("nft", &["list", "tables"]).unwrap_or_default();
+pub fn foreign_tables() -> io::Result<Vec<String>> {
+    let listing = output("nft", &["list", "tables"])?;
     let tables = listing.lines().filter_map(|line| line.strip_prefix("table "));
-    tables
+    Ok(tables
         .filter(|table| table.split_once(' ').is_some_and(|(_, name)| !name.starts_with(nft::TABLE_PREFIX)))
         .map(str::to_owned)
-        .collect()
+        .collect())
 }
 
 /// Without the elements of sets, of which block lists have very many.
@@ -170,7 +172,7 @@ mod tests {
             return;
         }
         let pods = "10.42.0.0/16".parse().unwrap();
-        let closed = || closed_chains(&foreign_tables(), crate::firewall::hook::FOR_NODE, pods, "cni0", true);
+        let closed = || closed_chains(&foreign_tables().unwrap(), crate::firewall::hook::FOR_NODE, pods, "cni0", true);
         ::netns::Space::new("firewall").within(|| {
             for (table, hook, rules, is_closed) in [
                 ("inet filter", "forward", "policy drop", true),

@@ -2,29 +2,31 @@
 //! See `libnftables-json(5)`.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::RangeInclusive;
 
 use apimachinery::json;
 use families::Family;
 use ipnet::IpNet;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::nftables::FIREWALLD;
 use super::rules::{
     Action, Condition, InputFilter, Owner, Rule, Values, network_named, networks_between, protocol_named,
 };
-use crate::program::answer;
+use crate::program::output;
 
 /// A larger set is a block list, whose copy would take long at each of its changes.
 const ELEMENTS_MAX: usize = 4096;
 
-/// The filters of `tables` for one family. A table that nft cannot list counts as having no rules.
-pub fn read(tables: &[String], family: Family) -> Vec<InputFilter> {
+/// The filters of `tables` for one family.
+pub fn read(tables: &[String], family: Family) -> io::Result<Vec<InputFilter>> {
     let mut filters = Vec::new();
     if tables.is_empty() {
-        return filters;
+        return Ok(filters);
     }
-    let chains = list(&["--terse", "list", "chains"]);
+    let chains = list(&["--terse", "list", "chains"])?;
     for table in tables {
         let is_entry = |chain: &&Value| {
             *table == format!("{} {}", text(&chain["family"]), text(&chain["table"]))
@@ -36,8 +38,8 @@ pub fn read(tables: &[String], family: Family) -> Vec<InputFilter> {
             continue;
         }
 
-        let objects = list(&["--terse", "list", "table", table]);
-        let chains = TableReader { table, family, objects: &objects }.chains();
+        let objects = list(&["--terse", "list", "table", table])?;
+        let chains = TableReader { family, sets: readable_sets(table, &objects)? }.chains(&objects);
         filters.extend(entries.into_iter().filter_map(|entry| {
             let filter = InputFilter {
                 owner: if table == FIREWALLD { Owner::Firewalld } else { Owner::Nft(table.clone()) },
@@ -49,20 +51,38 @@ pub fn read(tables: &[String], family: Family) -> Vec<InputFilter> {
             filter.pruned()
         }));
     }
-    filters
+    Ok(filters)
 }
 
 /// The objects that nft prints for these arguments.
-fn list(arguments: &[&str]) -> Vec<Value> {
-    let listing =
-        answer("nft", &[&["--json"], arguments].concat()).and_then(|text| json::from_str::<Value>(&text).ok());
-    match listing.map(|mut listing| listing["nftables"].take()) {
-        Some(Value::Array(objects)) => objects,
-        _ => {
-            tracing::warn!("cannot read the machine's firewall: `nft --json {}` fails", arguments.join(" "));
-            Vec::new()
+fn list(arguments: &[&str]) -> io::Result<Vec<Value>> {
+    #[derive(Deserialize)]
+    struct Listing {
+        nftables: Vec<Value>,
+    }
+    let text = output("nft", &[&["--json"], arguments].concat())?;
+    let listing = json::from_str::<Listing>(&text)
+        .map_err(|error| io::Error::other(format!("`nft --json {}` prints no list: {error}", arguments.join(" "))))?;
+    Ok(listing.nftables)
+}
+
+/// The elements of the table's sets and maps by their names, except those that are large or change without an event.
+fn readable_sets(table: &str, objects: &[Value]) -> io::Result<BTreeMap<String, Vec<Value>>> {
+    let mut sets = BTreeMap::new();
+    for kind in ["set", "map"] {
+        for set in of_kind(objects, kind) {
+            if members(&set["flags"]).iter().any(|flag| flag == "dynamic" || flag == "timeout") {
+                continue;
+            }
+            let name = text(&set["name"]);
+            let listed = list(&["list", kind, table, name])?;
+            let elements = of_kind(&listed, kind).find_map(|set| set.get("elem")).map_or_default(members);
+            if elements.len() <= ELEMENTS_MAX {
+                sets.insert(name.to_owned(), elements.iter().map(bare).cloned().collect());
+            }
         }
     }
+    Ok(sets)
 }
 
 fn of_kind<'a>(objects: &'a [Value], kind: &'a str) -> impl Iterator<Item = &'a Value> {
@@ -84,16 +104,16 @@ fn bare(element: &Value) -> &Value {
     element.get("elem").map_or(element, |wrapped| &wrapped["val"])
 }
 
-struct TableReader<'a> {
-    table: &'a str,
+struct TableReader {
     family: Family,
-    objects: &'a [Value],
+    /// The result of [`readable_sets`].
+    sets: BTreeMap<String, Vec<Value>>,
 }
 
-impl TableReader<'_> {
-    fn chains(&self) -> BTreeMap<String, Vec<Rule>> {
+impl TableReader {
+    fn chains(&self, objects: &[Value]) -> BTreeMap<String, Vec<Rule>> {
         let mut chains = BTreeMap::<String, Vec<Rule>>::new();
-        for rule in of_kind(self.objects, "rule") {
+        for rule in of_kind(objects, "rule") {
             chains.entry(text(&rule["chain"]).to_owned()).or_default().extend(self.rules(members(&rule["expr"])));
         }
         chains
@@ -155,17 +175,10 @@ impl TableReader<'_> {
 
     /// The elements of a value. Returns `None` for a named set that is large, or that changes without an event.
     fn resolve(&self, value: &Value) -> Option<Vec<Value>> {
-        let Some(name) = text(value).strip_prefix('@') else {
-            return Some(members(value).iter().map(bare).cloned().collect());
-        };
-        let declared = |kind: &'static str| Some((kind, of_kind(self.objects, kind).find(|set| set["name"] == name)?));
-        let (kind, set) = declared("set").or_else(|| declared("map"))?;
-        if members(&set["flags"]).iter().any(|flag| flag == "dynamic" || flag == "timeout") {
-            return None;
+        match text(value).strip_prefix('@') {
+            Some(name) => self.sets.get(name).cloned(),
+            None => Some(members(value).iter().map(bare).cloned().collect()),
         }
-        let listed = list(&["list", kind, self.table, name]);
-        let elements = of_kind(&listed, kind).next()?.get("elem").map_or_default(members);
-        (elements.len() <= ELEMENTS_MAX).then(|| elements.iter().map(bare).cloned().collect())
     }
 
     fn conditions(&self, left: &Value, values: &[Value], is_negated: bool) -> Vec<Condition> {
@@ -257,4 +270,16 @@ fn networks(values: &[Value]) -> Option<Vec<IpNet>> {
         }
     }
     Some(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_list_that_nft_cannot_print_is_not_taken_for_an_empty_one() {
+        let declared = [serde_json::json!({"set": {"name": "blocked"}})];
+        let error = readable_sets("inet no-such-table", &declared).unwrap_err();
+        assert!(error.to_string().contains("list set inet no-such-table blocked"), "{error}");
+    }
 }

@@ -9,7 +9,6 @@ use cni::firewall::{Firewalls, Port, PortAccess};
 use component_helpers::nodes::Node;
 use component_helpers::services::{EndpointSlice, Service};
 use config::NetworkOptions;
-use families::HasFamily as _;
 use host_firewall::ports::{ObjectPorts, Pod, ThisNode};
 use host_firewall::report::{ClosedPort, closed_among};
 use ipnet::IpNet;
@@ -22,7 +21,6 @@ use crate::service::Role;
 
 /// The settings with ports of Coracle that stay open for pods.
 const PORT_SETTINGS: [&str; 4] = ["https-listen-port", "kubelet-port", "scheduler-port", "controller-manager-port"];
-const NAMED_MAX: usize = 5;
 
 pub(super) async fn findings(context: &ClosingContext) -> Vec<Finding> {
     let has_own_pod_network = ["ip", "ip6"].iter().any(|ip| nft::has_rules(&format!("{ip} coracle_cni")) == Some(true));
@@ -43,10 +41,8 @@ async fn search(context: &ClosingContext, client: &Client) -> anyhow::Result<Vec
         cluster_cidr: network.cluster_cidr,
     };
     let objects = ports_of_objects(client, &node).await?;
-    let read = |pods: &IpNet| {
-        Firewalls::read(*pods, network.service_cidr.get(pods.family()).copied(), &context.data_dir.join("agent/cni"))
-    };
-    let firewalls = Vec::from_iter(network.cluster_cidr.iter().map(read));
+    let firewalls =
+        Firewalls::read(&network.cluster_cidr, Some(&network.service_cidr), &context.data_dir.join("agent/cni"))?;
 
     let of_coracle = PORT_SETTINGS.iter().filter_map(|key| context.setting(key)?.parse().ok());
     let of_objects = objects.iter().flat_map(|(_, ports)| &ports.for_pods).copied();
@@ -155,10 +151,9 @@ impl Traffic {
     }
 
     fn of_strangers(&self) -> Option<Finding> {
-        let named = Vec::from_iter(self.strangers.iter().take(NAMED_MAX).map(ToString::to_string));
-        let more = if self.strangers.len() > NAMED_MAX { " and more" } else { "" };
+        let named = Vec::from_iter(self.strangers.iter().map(ToString::to_string));
         (!named.is_empty()).then(|| Finding {
-            what: format!("pods and cluster IPs will no longer answer {}{more}, which this node forwards to them", named.join(", ")),
+            what: format!("pods and cluster IPs will no longer answer {}, which this node forwards to them", named.join(", ")),
             remedy: format!(
                 "To keep them open, give install.sh on each machine `--routed-networks={}`, or the CIDRs of those networks.",
                 named.join(",")
