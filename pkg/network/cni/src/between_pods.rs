@@ -7,15 +7,12 @@
 
 use std::sync::Once;
 
-use ::nft::POD_GROUP_BYTE;
+use ::nft::{POD_BRIDGE_TABLE as TABLE, POD_GROUP_BYTE};
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use netlink::{Link, Mac};
 
 use crate::nft;
-
-/// Family and name of the table.
-pub const TABLE: &str = "bridge coracle_cni";
 
 /// Recreates the table.
 pub fn apply(bridge: &Link, ranges: &PerFamily<IpNet>) {

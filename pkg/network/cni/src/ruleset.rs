@@ -12,7 +12,10 @@ pub const TABLE: &str = "coracle_cni";
 /// [`crate::configure`]: some kernels have no table for bridges.
 pub fn watched_rules(families: impl Iterator<Item = Family>) -> Vec<String> {
     let of_family = |family| [format!("{} {TABLE} postrouting", nft::prefix(family)), perimeter::table(family)];
-    families.flat_map(of_family).chain(between_pods::is_in_force().then(|| between_pods::TABLE.to_owned())).collect()
+    families
+        .flat_map(of_family)
+        .chain(between_pods::is_in_force().then(|| ::nft::POD_BRIDGE_TABLE.to_owned()))
+        .collect()
 }
 
 /// The script for the table of one family, which is recreated so that no old rules remain. `pods` is the node's own

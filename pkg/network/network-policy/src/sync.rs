@@ -251,9 +251,7 @@ impl Enforcer {
 
     /// Applies all changes. Returns the time of the next attempt if this one fails.
     async fn apply(&mut self) -> Option<Instant> {
-        if let Some(script) = self.state.take_script()
-            && let Err(error) = nft::apply(&script).await
-        {
+        if let Err(error) = self.write_tables().await {
             let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
             if client::should_log("rules of network policies") {
                 tracing::error!(%error, cause, "cannot update the rules of network policies on this node; retrying");
@@ -264,24 +262,27 @@ impl Enforcer {
             self.state.forget_applied();
             return Some(Instant::now() + RETRY);
         }
-        self.filter_bridge().await;
         self.fault.send_if_modified(|cause| cause.take().is_some());
         self.has_earlier_rules = false;
         self.gate.set_in_force(self.version);
         None
     }
 
-    /// A kernel may have no rules for bridges. The plugin then lets nothing cross the bridge, so a failure stops no pod.
-    async fn filter_bridge(&mut self) {
+    async fn write_tables(&mut self) -> Result<(), nft::Error> {
+        if let Some(script) = self.state.take_script() {
+            nft::apply(&script).await?;
+        }
         let Some(isolated) = self.state.isolated().filter(|isolated| self.on_bridge.as_ref() != Some(isolated)) else {
-            return;
+            return Ok(());
         };
+        // A kernel may have no rules for bridges. The plugin then lets nothing cross the bridge, and has no table there.
         if let Err(error) = nft::apply(&isolated.script()).await
-            && client::should_log("broadcasts to isolated pods")
+            && nft::has_rules(nft::POD_BRIDGE_TABLE) == Some(true)
         {
-            tracing::warn!(%error, "cannot write the rules that keep broadcasts from isolated pods");
+            return Err(error);
         }
         self.on_bridge = Some(isolated.clone());
+        Ok(())
     }
 
     /// The tables that must have rules.

@@ -17,7 +17,10 @@ mod watch;
 pub use apply::{Error, apply, remove};
 pub use contents::{TableContents, set_of};
 pub use family::{address_type, prefix};
-pub use marks::{ADMITTED_MARK, GATEWAY_MARK, MASQUERADE_MARK, POD_GROUP_BYTE, REFUSED_MARK, is_pod_group, pod_group};
+pub use marks::{
+    ADMITTED_MARK, GATEWAY_MARK, MASQUERADE_MARK, POD_BRIDGE_TABLE, POD_GROUP_BYTE, REFUSED_MARK, is_pod_group,
+    pod_group,
+};
 pub use objects::{TableObjects, counted_packets};
 pub use protocol::Protocol;
 pub use timer::KernelTimer;

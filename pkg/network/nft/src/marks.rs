@@ -15,6 +15,9 @@ pub const REFUSED_MARK: u32 = 0x0200_0000;
 /// The lowest byte of the group of each pod's interface on the node. It tells them from the ports of other bridges.
 pub const POD_GROUP_BYTE: u8 = 67;
 
+/// The table by which the node routes between its pods. Only a kernel that has rules for bridges has it.
+pub const POD_BRIDGE_TABLE: &str = "bridge coracle_cni";
+
 /// The group of the node's end of a pod's interface, from the pod's first address. A broadcast names no receiver, so rules
 /// recognise the pod by this number.
 pub fn pod_group(address: IpAddr) -> u32 {
