@@ -80,7 +80,7 @@ use crate::gateway_api::Patches;
 pub use crate::on_agents::{AgentConfig, run_on_agent};
 use crate::own_service::ServiceReach;
 pub use crate::own_service::{ABSENCE_LABEL, gateway_nodes};
-pub use crate::relay::{NodeCertificateFiles, RelayError, is_relay, run_relay};
+pub use crate::relay::{NodeCertificateFiles, RELAY_COMMAND, RelayError, is_relay, run_relay};
 pub use crate::served_certificates::CertificateFault;
 pub use crate::service_state::{PortState, explain_closed_port, unserved_ingresses};
 pub use crate::survey::{SurveyError, closed_routes};

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 /// How long the kernel leads connections to the relay.
 pub const DETOUR_TIME: Duration = Duration::from_secs(60);
-const COMMAND: &str = "ingress-relay";
+pub const RELAY_COMMAND: &str = "ingress-relay";
 /// The time for the process to start, and for a server to accept its greeting.
 const START_LIMIT: Duration = Duration::from_secs(3);
 
@@ -73,7 +73,7 @@ type Report = Result<Vec<SocketAddr>, String>;
 pub async fn start(order: &RelayOrder) -> Result<Vec<SocketAddr>, RelayError> {
     // The file of this program may have been replaced by another version.
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("coracle").arg(COMMAND).env_clear().process_group(0);
+    command.arg0("coracle").arg(RELAY_COMMAND).env_clear().process_group(0);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or_else(|| io::Error::other("no pipe"))?;
 
@@ -93,7 +93,7 @@ pub async fn start(order: &RelayOrder) -> Result<Vec<SocketAddr>, RelayError> {
 
 /// Whether this process was started as the relay. It is no command for users.
 pub fn is_relay() -> bool {
-    std::env::args_os().skip(1).eq([COMMAND])
+    std::env::args_os().skip(1).eq([RELAY_COMMAND])
 }
 
 /// The process itself.

@@ -27,8 +27,7 @@ use serde::de::DeserializeOwned;
 use crate::pod::{PodExt as _, is_safe_name};
 use crate::warn_once;
 use apimachinery::json;
-use secret_files::is_secret;
-pub use secret_files::{CopyKeys, keep_only_encrypted};
+pub use secret_files::{CopyKeys, is_secret, keep_only_encrypted};
 use unsynced::UnsyncedPaths;
 
 /// How long a pod with stored copies of its objects waits for the server after its start.

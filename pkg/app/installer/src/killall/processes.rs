@@ -58,7 +58,7 @@ impl Process {
 
     /// The process that passes the clients of Ingresses on after a stop.
     pub fn is_relay(&self) -> bool {
-        self.is_named("coracle") && self.arguments.get(1).is_some_and(|command| command == "ingress-relay")
+        self.is_named("coracle") && self.arguments.get(1).is_some_and(|command| command == gateway::RELAY_COMMAND)
     }
 
     /// A server or an agent. An upgrade may have replaced its file.

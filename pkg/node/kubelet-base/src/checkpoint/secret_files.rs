@@ -23,7 +23,7 @@ pub struct CopyKeys {
 }
 
 /// Whether an object with this name in the checkpoint is a Secret or a token.
-pub(super) fn is_secret(name: &str) -> bool {
+pub fn is_secret(name: &str) -> bool {
     name.starts_with("secret-") || name.starts_with("token-")
 }
 

@@ -41,8 +41,7 @@ fn pods_with_copies(checkpoints: &Path) -> Vec<String> {
 }
 
 fn is_copy(file: &Path) -> bool {
-    let name = file.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with("secret-") || name.starts_with("token-")
+    checkpoint::is_secret(&file.file_name().unwrap_or_default().to_string_lossy())
 }
 
 #[cfg(test)]
