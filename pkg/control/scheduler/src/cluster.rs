@@ -10,6 +10,7 @@ use crate::claims::ClaimUsers;
 use crate::counts::MatchingPodCounters;
 use crate::groups::GroupMembers;
 use crate::nominations::Nominations;
+use crate::replaced_pods::ReplacedPods;
 use crate::resources::Resources;
 use crate::terms::{AffinityTerms, PodSelection};
 pub use crate::topology::NodeIndex;
@@ -133,6 +134,8 @@ pub struct ClusterState {
     pub claims: ClaimUsers,
     /// The placed pods of each PodGroup.
     pub members: GroupMembers,
+    /// The placed pods that each spare would replace.
+    pub replaced: ReplacedPods,
     namespaces: Arc<HashMap<String, Labels>>,
     /// Pods that preemption has nominated for a node but that are not placed yet.
     pub nominated: Nominations,
@@ -303,6 +306,7 @@ impl ClusterState {
         self.join_group(&pod, index);
         self.claims.add(&pod);
         self.members.add(&pod);
+        self.replaced.add(&pod, index);
         self.placed.insert(pod.metadata.uid.clone(), PlacedPod { node: index, position, pod });
     }
 
@@ -321,6 +325,7 @@ impl ClusterState {
         self.leave_group(&pod, node);
         self.claims.remove(&pod);
         self.members.remove(&pod);
+        self.replaced.remove(&pod, node);
         self.release_if_empty(node);
         true
     }

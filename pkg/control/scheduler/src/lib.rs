@@ -24,6 +24,7 @@ pub mod preemption;
 pub mod profile;
 pub mod queue;
 mod rate;
+mod replaced_pods;
 pub mod resources;
 pub mod selector;
 pub mod terms;

@@ -31,20 +31,14 @@ impl Plugin for SparePods {
         if !has_original(pod, cluster) {
             return Ok(None);
         }
-        let nodes = replaced(pod, cluster).map(|(index, _)| index).collect();
+        let nodes = cluster.replaced.of(pod).iter().map(|other| other.node).collect();
         Ok(Some(Box::new(LostNodesFilter(nodes))))
     }
 }
 
 /// Whether the pod is a spare. Without its original, it is an ordinary replica.
 pub fn has_original(pod: &Pod, cluster: &ClusterState) -> bool {
-    pod.spare_for().is_some_and(|original| replaced(pod, cluster).any(|(_, other)| other.metadata.name == original))
-}
-
-/// The placed pods that the spare replaces, with their nodes.
-fn replaced<'a>(spare: &'a Pod, cluster: &'a ClusterState) -> impl Iterator<Item = (NodeIndex, &'a Arc<Pod>)> {
-    let placed = cluster.nodes().flat_map(|(index, node)| node.pods.iter().map(move |other| (index, other)));
-    placed.filter(|(_, other)| replaces(spare, other) && !other.is_deleting())
+    cluster.replaced.of(pod).iter().any(|other| other.is_original && cluster.node(other.node).is_some())
 }
 
 /// Whether `other` is the spare's original, or another spare for it.
