@@ -14,6 +14,7 @@ mod difference;
 mod earlier_import;
 mod error;
 mod exec;
+mod failure_policy;
 mod helper;
 mod inventory;
 mod k3s_files;

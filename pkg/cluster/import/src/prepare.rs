@@ -8,8 +8,8 @@ use volume_binding::{PROVISIONER, PROVISIONER_BETA, SELECTED_NODE};
 
 use crate::inventory::{Inventory, ResourceType};
 use crate::selection::{annotation, label};
-use crate::switch;
 use crate::volumes::{self, NodeMap, STATE, VolumeCopy, WAITING};
+use crate::{failure_policy, switch};
 
 /// k3s' own load balancer removes it.
 const LOAD_BALANCER_FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
@@ -44,8 +44,7 @@ impl ObjectPreparation<'_> {
     pub fn prepare(&self, resource: &ResourceType, original: &Value) -> ImportedObject {
         let mut body = original.clone();
         export::remove_assigned(&mut body);
-        // k3s fills this in as its default, so it is no sign that the user wants a failed release uninstalled.
-        if original["apiVersion"] == "helm.cattle.io/v1" && original["spec"]["failurePolicy"] == "reinstall" {
+        if failure_policy::is_dropped(original) {
             remove(&mut body["spec"], &["failurePolicy"]);
         }
         match original.kind() {

@@ -11,7 +11,7 @@ use workload_needs::{NodeConstraint, PodVolume, pod_spec, pod_template};
 use crate::cluster::describe;
 use crate::inventory::{Inventory, group_of};
 use crate::selection::{SYSTEM, annotation};
-use crate::volumes;
+use crate::{failure_policy, volumes};
 
 pub const ADD_ONS_PAGE: ManualPage = ManualPage("docs/reference/add-ons.md");
 const TRAEFIK_GROUPS: [&str; 2] = ["traefik.io", "traefik.containo.us"];
@@ -56,7 +56,9 @@ pub fn find(old: &Inventory, objects: &[&Value], new_nodes: &[Value]) -> Vec<Imp
                     "give that to the programs outside of the cluster",
                 ));
             }
-            ("helm.cattle.io", _) => problems.extend(of_helm(object, has_traefik)),
+            ("helm.cattle.io", _) => {
+                problems.extend(of_helm(object, has_traefik).into_iter().chain(of_failure_policy(object)))
+            }
             ("apps" | "batch", _) | ("", "Pod" | "ReplicationController") => {
                 problems.extend(of_workload(object, new_nodes))
             }
@@ -138,6 +140,12 @@ fn of_helm(object: &Value, has_traefik: bool) -> Option<ImportProblem> {
     let problem = "the Ingress controller applies only its redirect to HTTPS and its trusted proxies";
     (is_for_gateway && !has_traefik)
         .then(|| ImportProblem::of(object, problem, format!("for other values, {}", real_traefik())))
+}
+
+fn of_failure_policy(object: &Value) -> Option<ImportProblem> {
+    let problem = "it loses failurePolicy: reinstall, which is k3s' default and can delete CRDs with their objects";
+    let remedy = "if you want a failed release uninstalled, write the policy into its manifest";
+    failure_policy::is_dropped(object).then(|| ImportProblem::of(object, problem, remedy))
 }
 
 fn of_workload(workload: &Value, new_nodes: &[Value]) -> Vec<ImportProblem> {

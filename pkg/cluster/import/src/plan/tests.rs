@@ -48,7 +48,6 @@ fn nothing_runs_and_nothing_is_deleted_before_the_data_is_there() {
     let body = |name: &str| &plan.objects.iter().find(|object| describe(&object.body) == name).unwrap().body;
     assert_eq!(body("Deployment shop/web")["spec"]["replicas"], 0);
     assert!(switch::is_marked(body("HelmChart kube-system/grafana")));
-    assert_eq!(body("HelmChart kube-system/grafana")["spec"], json!({"chart": "grafana"}));
     assert!(body("Secret shop/tls")["metadata"]["ownerReferences"].is_null());
     let claim = body("PersistentVolumeClaim shop/db");
     assert!(volumes::is_incomplete(claim) && claim["spec"]["volumeName"].is_null(), "{claim}");
@@ -66,9 +65,39 @@ fn the_plan_names_what_will_not_work() {
     let subjects: Vec<_> = problems.iter().map(|problem| problem.subject.as_str()).collect();
     assert_eq!(
         subjects,
-        ["Deployment shop/web", "Ingress shop/web", "Middleware shop/auth", "PersistentVolume longhorn"]
+        [
+            "Deployment shop/web",
+            "HelmChart kube-system/grafana",
+            "Ingress shop/web",
+            "Middleware shop/auth",
+            "PersistentVolume longhorn"
+        ]
     );
-    assert!(problems[1].problem.ends_with("so its routes answer 503"), "{problems:?}");
+    assert!(problems[2].problem.ends_with("so its routes answer 503"), "{problems:?}");
+}
+
+#[test]
+fn a_chart_keeps_the_policy_reinstall_with_proof_and_is_named_without() {
+    let managed = |operation, field: &str| json!({"managedFields": [{"operation": operation, "fieldsV1": {"f:spec": {field: {}}}}]});
+    let applied = |spec| json!({"annotations": {"kubectl.kubernetes.io/last-applied-configuration": json!({"spec": spec}).to_string()}});
+    for (mut metadata, is_kept) in [
+        (managed("Apply", "f:failurePolicy"), true),
+        (applied(json!({"failurePolicy": "reinstall"})), true),
+        (managed("Apply", "f:chart"), false),
+        (managed("Update", "f:failurePolicy"), false),
+        (applied(json!({"chart": "web"})), false),
+        (json!({}), false),
+    ] {
+        metadata["name"] = "web".into();
+        metadata["namespace"] = "shop".into();
+        let spec = json!({"failurePolicy": "reinstall"});
+        let chart = json!({"apiVersion": "helm.cattle.io/v1", "kind": "HelmChart", "metadata": metadata, "spec": spec});
+        let plan = ImportPlan::for_same_machines(&k3s_with(&format!("---\n{chart}"))).unwrap();
+        let name = describe(&chart);
+        let imported = plan.objects.iter().find(|object| describe(&object.body) == name).unwrap();
+        assert_eq!(imported.body["spec"], if is_kept { spec } else { json!({}) }, "{chart}");
+        assert_eq!(plan.problems.iter().any(|problem| problem.subject == name), !is_kept, "{chart}");
+    }
 }
 
 #[test]
