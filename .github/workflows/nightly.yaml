@@ -20,7 +20,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" LIMIT=7200 test/cluster/run --long
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" LIMIT=7200 test/suites/e2e/run --long
       - uses: ./.github/actions/failures
         if: ${{ !success() }}
 

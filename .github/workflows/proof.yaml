@@ -35,7 +35,7 @@ jobs:
             build/prove/*.log
             docs/reference/proof.md
             docs/reference/conformance.md
-            test/results/suites.tsv
+            test/suites/results/suites.tsv
 
   # Only this job may write, and it runs no test.
   commit:
@@ -53,6 +53,6 @@ jobs:
           git config user.name github-actions
           git config user.email github-actions@users.noreply.github.com
           git diff --quiet && exit 0
-          git commit --message "Record the latest results of the long suites" docs test/results
+          git commit --message "Record the latest results of the long suites" docs test/suites/results
           git pull --rebase
           git push

@@ -1,7 +1,7 @@
 # The one build that hack/up, the tests and the lints share. hack/lib/common.sh sources it.
 #
 # Every command selects the whole workspace. With single packages, Cargo would choose other features and compile
-# many crates again. test/layers checks that the tests' dependencies add no feature.
+# many crates again. test/suites/layers checks that the tests' dependencies add no feature.
 # shellcheck shell=bash
 
 # choose_build fast|debug: sets Cargo's profile and $built, the directory of the programs, also for the scripts that this one starts.

@@ -10,7 +10,7 @@
 #   checkout  that of the tests
 #   causes    "test: verdict: cause" for each test that kept the row from passing, with | between them
 #   note      what was unusual about the run
-results=test/results/suites.tsv
+results=test/suites/results/suites.tsv
 columns=$'row\tresult\tattempt\ttested\tversion\tcommit\tcheckout\ttime\tseconds\tcounts\tcauses\tnote'
 table=docs/reference/proof.md
 logs=build/prove
@@ -147,7 +147,7 @@ write_table() {
 # Test results of Coracle $(version_of_source)
 
 \`hack/prove\` writes this page. [The list of suites](contributing.md#rows) says what each one checks, and
-[suites.tsv](../../test/results/suites.tsv) has the causes of failures.
+[suites.tsv](../../test/suites/results/suites.tsv) has the causes of failures.
 
 ## The gate
 

@@ -2,7 +2,7 @@
 #
 # The file that CORACLE_RESULTS names has a line for each test, with tabs between its fields: PASS, FAIL or SKIP; the name; and the
 # command that repeats the test, or the reason of a skip. A failure also has its verdict, its cause and its record.
-# The suites of test/testkit add their own lines.
+# The suites of test/support/testkit add their own lines.
 # shellcheck shell=bash
 
 records=build/failures
@@ -32,7 +32,7 @@ cause_in() {
         END { print panic ? panic : error ? error : last ? last : "it printed nothing" }' "$1"
 }
 
-# write_record TEST VERDICT SEED CAUSE REPEAT OUTPUT: prints the directory of the new record. test/testkit writes the same files.
+# write_record TEST VERDICT SEED CAUSE REPEAT OUTPUT: prints the directory of the new record. test/support/testkit writes the same files.
 write_record() {
     local record name=${1//[^a-zA-Z0-9]/_}
     mkdir -p "$records"

@@ -12,7 +12,7 @@ declare -A inputs=(
     [E2E_IMAGES]="the directory with the images of Kubernetes' tests"
     [CORACLE_OTHER_CONTAINERD]="a directory with the programs of containerd 2.1 or later"
     [CORPUS]="a directory with objects.jsonl.zst"
-    [ADD_ONS]="the directory for test/upstream/programs"
+    [ADD_ONS]="the directory for test/suites/upstream/programs"
     [TRAEFIK_CHART]="the directory of Traefik's chart"
     [KUBE_PROMETHEUS]="the directory manifests of kube-prometheus"
     [DIST_ARCHIVE]="the archive of hack/dist"
@@ -48,53 +48,53 @@ suite install-files files 2 'OLD_RELEASE DIST_ARCHIVE DIST_PACKAGE' \
     'test/released/pod "$DIST_ARCHIVE" && test/released/pod "$DIST_PACKAGE" && test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
 suite install-cargo source 35 '' 'test/released/from-source install'
 suite upgrade-fleet binary 10 'OLD_RELEASE micromamba cgroup-v1 programs' \
-    'CORACLE_PREVIOUS_ARCHIVE=$OLD_RELEASE test/cluster/fleet fleet_comes_from_one_file'
+    'CORACLE_PREVIOUS_ARCHIVE=$OLD_RELEASE test/suites/e2e/fleet fleet_comes_from_one_file'
 suite last-release binary 33 '' 'test/released/last-release'
 
 suite ci-scenarios binary 12 '' 'hack/test --e2e'
 
-suite long-hosts binary 40 'OLD_BINARY programs' 'CORACLE_PREVIOUS_BINARY=$OLD_BINARY LIMIT=${LIMIT:-7200} test/cluster/run --long'
+suite long-hosts binary 40 'OLD_BINARY programs' 'CORACLE_PREVIOUS_BINARY=$OLD_BINARY LIMIT=${LIMIT:-7200} test/suites/e2e/run --long'
 suite long-three-servers binary 20 '' 'hack/test --e2e --three-servers && hack/test --e2e conformance --three-servers'
 
-suite fleet-main binary 15 'micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_ --skip fleet_comes_from_one_file --skip fleet_is_monitored'
-suite fleet-monitoring binary 2 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_is_monitored'
+suite fleet-main binary 15 'micromamba cgroup-v1 programs' 'test/suites/e2e/fleet fleet_ --skip fleet_comes_from_one_file --skip fleet_is_monitored'
+suite fleet-monitoring binary 2 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 'test/suites/e2e/fleet fleet_is_monitored'
 
 suite machine-debian files 55 'OLD_RELEASE OLD_FULL_RELEASE DIST_ARCHIVE DIST_FULL' \
-    'test/machine/debian --dist "$(dirname "$DIST_FULL")" --from "$OLD_RELEASE" --from-full "$OLD_FULL_RELEASE"'
-suite machine-amd64 files 60 'DIST_ARCHIVE DIST_PACKAGE DIST_IMAGE' 'test/machine/run --dist "$(dirname "$DIST_IMAGE")"'
-suite machine-fedora binary 15 '' 'test/machine/run --binary "$CORACLE_BINARY" --fedora'
-suite machine-lxc binary 5 '' 'test/machine/lxc --binary "$CORACLE_BINARY" && test/machine/lxc --binary "$CORACLE_BINARY" --unprivileged'
-suite machine-arm64 files 30 DIST_ARM64 'test/machine/arm64 --dist "$(dirname "$DIST_ARM64")"'
+    'test/suites/machine/debian --dist "$(dirname "$DIST_FULL")" --from "$OLD_RELEASE" --from-full "$OLD_FULL_RELEASE"'
+suite machine-amd64 files 60 'DIST_ARCHIVE DIST_PACKAGE DIST_IMAGE' 'test/suites/machine/run --dist "$(dirname "$DIST_IMAGE")"'
+suite machine-fedora binary 15 '' 'test/suites/machine/run --binary "$CORACLE_BINARY" --fedora'
+suite machine-lxc binary 5 '' 'test/suites/machine/lxc --binary "$CORACLE_BINARY" && test/suites/machine/lxc --binary "$CORACLE_BINARY" --unprivileged'
+suite machine-arm64 files 30 DIST_ARM64 'test/suites/machine/arm64 --dist "$(dirname "$DIST_ARM64")"'
 
-suite chaos-histories binary 6 programs 'test/chaos/run histories'
-suite chaos-kills binary 10 programs 'test/chaos/run kills'
+suite chaos-histories binary 6 programs 'test/suites/chaos/run histories'
+suite chaos-kills binary 10 programs 'test/suites/chaos/run kills'
 
 # Wrong clocks and slow disks come from a preloaded library, which cannot reach the static binary of a release.
-suite preload-scenarios source 10 programs 'test/cluster/run --preloaded'
+suite preload-scenarios source 10 programs 'test/suites/e2e/run --preloaded'
 
 suite long-faults source 1 programs 'hack/test --e2e kill_loses_nothing'
 # These seeds have each incident once. CI plays the tenth incident of permits.
-suite chaos-clusters source 4 programs 'SEED=${SEED:-1-2} test/chaos/run clusters --lanes 2'
-suite chaos-permits source 6 programs 'SEED=${SEED:-7-15} test/chaos/run permits --lanes 3'
-suite chaos-simulation source 12 programs 'test/simulation/run --seconds 600'
+suite chaos-clusters source 4 programs 'SEED=${SEED:-1-2} test/suites/chaos/run clusters --lanes 2'
+suite chaos-permits source 6 programs 'SEED=${SEED:-7-15} test/suites/chaos/run permits --lanes 3'
+suite chaos-simulation source 12 programs 'test/suites/simulation/run --seconds 600'
 suite chaos-campaign source 40 programs \
-    'SEED=1-20 test/simulation/run --planted && SEED=1-10 test/simulation/run --twice && SEED=${SEED:-1-100000} test/simulation/run --seconds 1800'
+    'SEED=1-20 test/suites/simulation/run --planted && SEED=1-10 test/suites/simulation/run --twice && SEED=${SEED:-1-100000} test/suites/simulation/run --seconds 1800'
 
-suite upstream-controllers binary 2 micromamba 'test/upstream/run'
-suite upstream-stories binary 10 micromamba 'test/upstream/controller-twin'
-suite upstream-reviews binary 2 micromamba 'test/upstream/reviews-twin'
-suite upstream-api binary 10 'CORPUS micromamba' 'test/upstream/api-twin "$CORPUS"'
-suite upstream-kubelet binary 35 'micromamba programs' 'test/upstream/kubelet-twin'
-suite upstream-templates binary 60 'CORPUS micromamba programs' 'test/upstream/kubelet-twin --corpus "$CORPUS"'
-suite upstream-k3s binary 15 'micromamba programs' 'test/upstream/k3s-move import routes charts'
-suite upstream-traefik binary 2 'TRAEFIK_CHART micromamba programs' 'test/upstream/k3s-move charts traefik'
-suite upstream-programs binary 2 'micromamba programs' 'test/upstream/programs'
-suite upstream-add-ons binary 6 'ADD_ONS micromamba programs' 'test/upstream/programs "$ADD_ONS"'
+suite upstream-controllers binary 2 micromamba 'test/suites/upstream/run'
+suite upstream-stories binary 10 micromamba 'test/suites/upstream/controller-twin'
+suite upstream-reviews binary 2 micromamba 'test/suites/upstream/reviews-twin'
+suite upstream-api binary 10 'CORPUS micromamba' 'test/suites/upstream/api-twin "$CORPUS"'
+suite upstream-kubelet binary 35 'micromamba programs' 'test/suites/upstream/kubelet-twin'
+suite upstream-templates binary 60 'CORPUS micromamba programs' 'test/suites/upstream/kubelet-twin --corpus "$CORPUS"'
+suite upstream-k3s binary 15 'micromamba programs' 'test/suites/upstream/k3s-move import routes charts'
+suite upstream-traefik binary 2 'TRAEFIK_CHART micromamba programs' 'test/suites/upstream/k3s-move charts traefik'
+suite upstream-programs binary 2 'micromamba programs' 'test/suites/upstream/programs'
+suite upstream-add-ons binary 6 'ADD_ONS micromamba programs' 'test/suites/upstream/programs "$ADD_ONS"'
 
 # e2e_suite NAME MINUTES OPTIONS: a part of Kubernetes' own test suite.
 e2e_suite() {
     suite "upstream-e2e-$1" binary "$2" 'E2E GINKGO E2E_IMAGES CORACLE_OTHER_CONTAINERD programs' \
-        'test/upstream/suite '"$3"' --e2e "$E2E" --ginkgo "$GINKGO" --images "$E2E_IMAGES"'
+        'test/suites/upstream/suite '"$3"' --e2e "$E2E" --ginkgo "$GINKGO" --images "$E2E_IMAGES"'
 }
 e2e_suite conformance 40 ''
 e2e_suite node 30 "--focus 'InPlace Resize|ContainerRestartRules|NodeLogQuery|\[DRA\]'"

@@ -1,4 +1,4 @@
-//! Odd inputs for which `test/upstream/api-twin` showed the answer of kube-apiserver.
+//! Odd inputs for which `test/suites/upstream/api-twin` showed the answer of kube-apiserver.
 
 use serde_json::{Value, json};
 

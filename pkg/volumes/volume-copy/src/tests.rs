@@ -1,4 +1,4 @@
-//! The pipeline on real directories. `test/e2e` has frozen pods, and restic as the judge.
+//! The pipeline on real directories. `test/suites/e2e` has frozen pods, and restic as the judge.
 
 mod blocks;
 mod damage;

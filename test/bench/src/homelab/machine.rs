@@ -29,7 +29,7 @@ pub struct Machine {
 
 impl Machine {
     pub fn start(system: System) -> anyhow::Result<Self> {
-        // test/upstream/stock-cluster expects the third host.
+        // test/suites/upstream/stock-cluster expects the third host.
         let (name, mut host) = match system {
             System::Coracle => ("coracle", Host::start("first", 1)?),
             System::Previous(_) => ("previous", Host::start("second", 2)?),
@@ -76,7 +76,7 @@ fn start_coracle(host: &mut Host) -> anyhow::Result<Target> {
 }
 
 fn start_kubernetes(host: &Host) -> anyhow::Result<Target> {
-    let mut script = host.command(&repository().join("test/upstream/stock-cluster"));
+    let mut script = host.command(&repository().join("test/suites/upstream/stock-cluster"));
     // It ends with the host. Its temporary directory has the data of etcd.
     script.env("LAB", work_dir()).env("TMPDIR", Path::new(DATA).join("tmp")).spawn()?;
 

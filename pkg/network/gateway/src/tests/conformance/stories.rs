@@ -161,7 +161,7 @@ impl Drop for Nginx {
 
 /// Without an Ingress, the gateway leaves its port to nginx. The snippets stand where ingress-nginx puts them.
 #[tokio::test]
-#[ignore = "needs nginx: run test/upstream/nginx-twin"]
+#[ignore = "needs nginx: run test/suites/upstream/nginx-twin"]
 async fn nginx_gives_the_same_answers() {
     let root = std::env::var("NGINX_ROOT").unwrap();
     for lines in cases(SNIPPETS) {

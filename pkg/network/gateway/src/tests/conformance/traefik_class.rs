@@ -1,4 +1,4 @@
-//! The class `traefik`. `test/upstream/k3s-move routes` compares many more requests with Traefik itself.
+//! The class `traefik`. `test/suites/upstream/k3s-move routes` compares many more requests with Traefik itself.
 
 use super::{Case, Step};
 

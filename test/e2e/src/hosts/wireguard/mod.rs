@@ -1,5 +1,0 @@
-//! The encrypted pod network. The hosts run Debian's `wireguard-go`; `test/machine` tests the kernel's WireGuard.
-
-pub mod behind_nat;
-pub mod change;
-pub mod tools;
