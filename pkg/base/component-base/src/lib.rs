@@ -1,5 +1,5 @@
 //! Shared basics of every component: logging, lasting problems, metrics, version, clock, listeners, supervised tasks, back-off, rate
-//! limits, durable files, the table of mounts, unmounts, file watching, graceful shutdown, and an HTTP client and server.
+//! limits, reads of files, durable files, the table of mounts, unmounts, file watching, graceful shutdown, and an HTTP client and server.
 //!
 //! It must not know Kubernetes objects. Start reading at [`task`].
 
@@ -7,6 +7,7 @@ pub mod backoff;
 pub mod cleanup;
 pub mod clock;
 pub mod durable;
+pub mod files;
 pub mod hash;
 pub mod http;
 pub mod lasting;
