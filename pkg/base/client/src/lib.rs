@@ -24,6 +24,7 @@ pub mod informer;
 pub mod kinds;
 mod kubeconfig_file;
 mod metrics;
+mod paging;
 pub mod queue;
 pub mod raw;
 pub mod recorder;
@@ -47,6 +48,7 @@ pub use connect::{
 };
 pub use informer::{Informer, Informers};
 pub use kube::Client;
+pub use paging::{Detail, pages};
 pub use queue::WorkQueue;
 pub use recorder::{EventType, ObjectReference, Recorder};
 pub use repeats::should_log;

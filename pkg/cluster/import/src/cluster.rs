@@ -4,12 +4,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use apimachinery::meta::ObjectExt as _;
-use client::{Client, percent_encode, raw};
+use client::{Client, Detail, percent_encode, raw};
+use futures::TryStreamExt as _;
+use kube::api::ListParams;
 use serde_json::Value;
 
 use crate::error::ImportError;
 
-const PAGE: usize = 500;
+const PAGE: u32 = 500;
 const REQUEST_LIMIT: Duration = Duration::from_secs(120);
 /// A command waits for a few things at a time, so it asks again instead of keeping watches.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -53,27 +55,21 @@ impl ClusterApi {
         }
     }
 
-    /// The objects of a collection, each with its kind. `path` may have a query.
+    /// The objects of a collection, each with its kind.
     pub async fn list(&self, path: &str) -> Result<Vec<Value>, ImportError> {
-        let first = format!("{path}{}limit={PAGE}", if path.contains('?') { '&' } else { '?' });
-        let mut next = first.clone();
+        let mut pages = client::pages(&self.client, path, ListParams::default().limit(PAGE), Detail::Whole);
         let mut objects = Vec::new();
-        loop {
-            let mut page = self.get(&next).await?;
+        while let Some(mut page) = self.answer(pages.try_next()).await? {
             let kind = page.kind().strip_suffix("List").unwrap_or_default().to_owned();
-            let Value::Array(items) = page["items"].take() else { return Ok(objects) };
+            let Value::Array(items) = page["items"].take() else { continue };
             objects.extend(items.into_iter().map(|mut object| {
                 if object["kind"].is_null() {
                     (object["apiVersion"], object["kind"]) = (page["apiVersion"].clone(), kind.as_str().into());
                 }
                 object
             }));
-            if page.meta_str("continue").is_empty() {
-                return Ok(objects);
-            }
-            next = format!("{first}&continue=");
-            percent_encode(page.meta_str("continue"), &mut next);
         }
+        Ok(objects)
     }
 
     /// PATCH sends a merge patch.

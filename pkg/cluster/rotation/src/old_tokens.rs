@@ -2,14 +2,18 @@
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::stored_time::{credible, is_in_future};
-use client::{Client, percent_encode, raw};
+use client::{Client, Detail};
+use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
 use k8s_openapi::jiff::Timestamp;
+use kube::api::ListParams;
 use serde_json::Value;
 
-const LISTS: [(&str, &str); 2] = [
-    ("Pod", "/api/v1/pods?limit=500&fieldSelector=status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!="),
-    ("Secret", "/api/v1/secrets?limit=500&fieldSelector=type=kubernetes.io/service-account-token"),
+const PAGE: u32 = 500;
+/// The kind, the path and the field selector.
+const LISTS: [(&str, &str, &str); 2] = [
+    ("Pod", "/api/v1/pods", "status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!="),
+    ("Secret", "/api/v1/secrets", "type=kubernetes.io/service-account-token"),
 ];
 /// Kubelets replace a token before it expires, and after a day at the latest. Programs then have to read it again.
 const HELD_SECONDS_MAX: i64 = 25 * 3600;
@@ -44,18 +48,10 @@ pub(crate) fn rotated_at(since: u64, age: Option<u64>, now: Timestamp) -> i64 {
 pub fn find(admin: &Client, rotated: i64, now: i64) -> BoxFuture<'_, Result<Vec<OldTokenHolder>, kube::Error>> {
     Box::pin(async move {
         let mut holders = Vec::new();
-        for (kind, first) in LISTS {
-            let mut path = first.to_owned();
-            loop {
-                let page =
-                    apimachinery::tree::parse_text(&raw::get(admin, &path).await?).map_err(kube::Error::SerdeError)?;
+        for (kind, path, fields) in LISTS {
+            let mut pages = client::pages(admin, path, ListParams::default().limit(PAGE).fields(fields), Detail::Whole);
+            while let Some(page) = pages.try_next().await? {
                 holders.extend(page.array_at("items").iter().filter_map(|object| holder(kind, object, rotated, now)));
-                if page.meta_str("continue").is_empty() {
-                    break;
-                }
-
-                path = format!("{first}&continue=");
-                percent_encode(page.meta_str("continue"), &mut path);
             }
         }
         Ok(holders)

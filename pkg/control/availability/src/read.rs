@@ -1,14 +1,16 @@
 //! Lists the objects of a snapshot.
 
 use apimachinery::meta::ObjectExt as _;
-use client::{Client, raw};
+use client::{Client, Detail, raw};
+use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
+use kube::api::ListParams;
 use serde_json::Value;
 
 use crate::snapshot::{ClusterSnapshot, NodeFocus};
 
 /// The number of objects in one response.
-const PAGE: usize = 500;
+const PAGE: u32 = 500;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -43,23 +45,12 @@ pub async fn list(
     fields: &str,
     take: &mut (dyn FnMut(&Value) -> serde_json::Result<()> + Send),
 ) -> Result<(), Error> {
-    let undecodable = |cause| Error::Decode { resource, cause };
-    let mut first = format!("{group}/{resource}?limit={PAGE}&fieldSelector=");
-    client::percent_encode(fields, &mut first);
-
-    let mut path = first.clone();
-    loop {
-        let text = raw::get(client, &path).await.map_err(|cause| Error::List { resource, cause })?;
-        let page: Value = serde_json::from_str(&text).map_err(undecodable)?;
+    let parameters = ListParams::default().limit(PAGE).fields(fields);
+    let mut pages = client::pages(client, &format!("{group}/{resource}"), parameters, Detail::Whole);
+    while let Some(page) = pages.try_next().await.map_err(|cause| Error::List { resource, cause })? {
         for object in page.array_at("items") {
-            take(object).map_err(undecodable)?;
+            take(object).map_err(|cause| Error::Decode { resource, cause })?;
         }
-
-        let token = page.meta_str("continue");
-        if token.is_empty() {
-            return Ok(());
-        }
-        path = format!("{first}&continue=");
-        client::percent_encode(token, &mut path);
     }
+    Ok(())
 }

@@ -1,8 +1,8 @@
 //! Lists the objects of a running cluster.
 
-use client::Client;
+use client::{Client, Detail};
 use futures::future::BoxFuture;
-use workload_needs::listing::{Detail, visit_all};
+use workload_needs::listing::visit_all;
 
 use crate::objects::{ClusterObjects, NAMED_ONLY, RESOURCES};
 

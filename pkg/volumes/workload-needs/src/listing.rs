@@ -1,21 +1,15 @@
 //! Lists the objects of a running cluster a page at a time, so that a large cluster needs little memory.
 
 use apimachinery::meta::ObjectExt as _;
-use client::Client;
+use client::{Client, Detail};
+use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
 use kube::api::ListParams;
-use kube::core::Request;
 use serde_json::Value;
 
 use crate::users::{KINDS, StorageUsers};
 
 const PAGE: u32 = 500;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Detail {
-    Metadata,
-    Whole,
-}
 
 pub fn storage_users(client: &Client) -> BoxFuture<'_, kube::Result<StorageUsers>> {
     Box::pin(async move {
@@ -35,18 +29,11 @@ pub fn visit_all<'a>(
     visit: &'a mut (dyn FnMut(&Value) + Send),
 ) -> BoxFuture<'a, kube::Result<()>> {
     let root = if group == "core" { "/api".to_owned() } else { format!("/apis/{group}") };
-    let requests = Request::new(format!("{root}/v1/{resource}"));
-    let list = if detail == Detail::Metadata { Request::list_metadata } else { Request::list };
+    let mut pages = client::pages(client, &format!("{root}/v1/{resource}"), ListParams::default().limit(PAGE), detail);
     Box::pin(async move {
-        let mut parameters = ListParams::default().limit(PAGE);
-        loop {
-            let request = list(&requests, &parameters).map_err(kube::Error::BuildRequest)?;
-            let page: Value = client::request(client, request).await?;
+        while let Some(page) = pages.try_next().await? {
             page.array_at("items").iter().for_each(&mut *visit);
-            match page.meta_str("continue") {
-                "" => return Ok(()),
-                token => parameters = parameters.continue_token(token),
-            }
         }
+        Ok(())
     })
 }

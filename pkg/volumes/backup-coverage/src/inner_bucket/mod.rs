@@ -10,11 +10,11 @@ use std::net::IpAddr;
 
 use apimachinery::labels::LabelSelector;
 use apimachinery::meta::ObjectExt as _;
-use client::{Client, ObjectKey};
+use client::{Client, Detail, ObjectKey};
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use serde_json::Value;
-use workload_needs::listing::{Detail, visit_all};
+use workload_needs::listing::visit_all;
 
 pub use self::endpoint::BucketEndpoint;
 use self::routes::{HostMatch, MatchingRule};

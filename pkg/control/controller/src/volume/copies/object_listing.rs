@@ -4,9 +4,11 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree;
-use client::{Client, percent_encode, raw};
+use client::{Client, Detail};
+use futures::TryStreamExt as _;
+use futures::stream::BoxStream;
 use jiff::Timestamp;
+use kube::api::{ListParams, VersionMatch};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use volume_api::backup_objects::{ObjectsWriter, PackedObjects};
@@ -17,14 +19,16 @@ use crate::discovery::{DiscoveredResource, DiscoveryResult, discover};
 use crate::skeleton::{Error, is_not_found};
 
 /// The number of objects in memory at a time. Secrets, ConfigMaps and definitions may have a megabyte each.
-const PAGE: usize = 100;
-const PAGE_OF_LARGE: usize = 16;
+const PAGE: u32 = 100;
+const PAGE_OF_LARGE: u32 = 16;
 const LARGE: [&str; 3] = ["secrets", "configmaps", "customresourcedefinitions"];
 /// A custom resource's webhook for conversions may not answer.
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
 const LISTING_LIMIT: Duration = Duration::from_secs(120);
 const HELM_DRIVERS: [&str; 2] = ["secrets", "configmaps"];
 const SYSTEM: &str = "kube-system";
+
+type Pages = BoxStream<'static, kube::Result<Value>>;
 
 pub struct ListedObjects {
     pub packed: PackedObjects,
@@ -155,51 +159,47 @@ impl ObjectLister<'_> {
         scope: ObjectScope<'_>,
     ) -> Result<(), Error> {
         let limit = if LARGE.contains(&resource.plural.as_str()) { PAGE_OF_LARGE } else { PAGE };
-        let (parameter, selector) = match scope {
-            ObjectScope::All => ("labelSelector", String::new()),
-            ObjectScope::Labels(selector) => ("labelSelector", selector.to_owned()),
-            ObjectScope::Installed => ("labelSelector", helm::INSTALLED_BY_HELM.to_owned()),
-            ObjectScope::Name(name) => ("fieldSelector", format!("metadata.name={name}")),
+        let all = ListParams::default().limit(limit);
+        let parameters = match scope {
+            ObjectScope::All => all,
+            ObjectScope::Labels(selector) => all.labels(selector),
+            ObjectScope::Installed => all.labels(helm::INSTALLED_BY_HELM),
+            ObjectScope::Name(name) => all.fields(&format!("metadata.name={name}")),
         };
-        let mut path = format!("{}?limit={limit}&{parameter}=", resource.path(namespace));
-        percent_encode(&selector, &mut path);
 
-        let mut page = self.first_page(&path).await?;
-        loop {
+        let (mut next, mut pages) = self.first_page(&resource.path(namespace), parameters).await?;
+        while let Some(mut page) = next {
             let api_version = page["apiVersion"].take();
             for mut object in page["items"].as_array_mut().map(std::mem::take).unwrap_or_default() {
                 object["apiVersion"] = api_version.clone();
                 object["kind"] = resource.kind.as_str().into();
                 self.take(resource, scope, object)?;
             }
-
-            let token = page.str_at("metadata/continue");
-            if token.is_empty() {
-                return Ok(());
-            }
-            let mut next = format!("{path}&continue=");
-            percent_encode(token, &mut next);
-            page = self.get(&next).await?;
+            next = self.next_page(&mut pages).await?;
         }
+        Ok(())
     }
 
-    async fn first_page(&mut self, path: &str) -> Result<Value, Error> {
+    /// Also returns the pages that follow.
+    async fn first_page(&mut self, path: &str, parameters: ListParams) -> Result<(Option<Value>, Pages), Error> {
         if let Some(revision) = self.revision {
-            match self.get(&format!("{path}&resourceVersion={revision}&resourceVersionMatch=Exact")).await {
+            let exact = parameters.clone().at(&revision.to_string()).matching(VersionMatch::Exact);
+            let mut pages = client::pages(self.client, path, exact, Detail::Whole);
+            match self.next_page(&mut pages).await {
                 // A very busy store has forgotten the revision. Slightly later objects are better than none.
                 Err(Error::Client(kube::Error::Api(status))) if status.code == 410 => {}
-                page => return page,
+                page => return Ok((page?, pages)),
             }
         }
-        let page = self.get(path).await?;
-        self.revision = self.revision.or(page.resource_version().parse().ok());
-        Ok(page)
+        let mut pages = client::pages(self.client, path, parameters, Detail::Whole);
+        let page = self.next_page(&mut pages).await?;
+        self.revision = self.revision.or_else(|| page.as_ref()?.resource_version().parse().ok());
+        Ok((page, pages))
     }
 
-    async fn get(&self, path: &str) -> Result<Value, Error> {
-        let answer = timeout_at(self.deadline.min(Instant::now() + REQUEST_LIMIT), raw::get(self.client, path)).await;
-        let text = answer.map_err(|_| Error::Invalid("the API server has not listed them in time".to_owned()))??;
-        Ok(tree::parse_text(&text)?)
+    async fn next_page(&self, pages: &mut Pages) -> Result<Option<Value>, Error> {
+        let answer = timeout_at(self.deadline.min(Instant::now() + REQUEST_LIMIT), pages.try_next()).await;
+        Ok(answer.map_err(|_| Error::Invalid("the API server has not listed them in time".to_owned()))??)
     }
 
     fn take(&mut self, resource: &DiscoveredResource, scope: ObjectScope<'_>, object: Value) -> Result<(), Error> {
