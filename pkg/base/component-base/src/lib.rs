@@ -19,6 +19,7 @@ pub mod mountinfo;
 pub mod programs;
 pub mod proxy;
 pub mod rate_limit;
+pub mod release;
 mod spawn;
 pub mod task;
 pub mod version;
