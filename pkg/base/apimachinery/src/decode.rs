@@ -75,16 +75,13 @@ pub fn decode(body: &[u8], content_type: ContentType) -> ApiResult<DecodedBody> 
 }
 
 fn decode_json(body: &[u8], seed: ValueSeed<'_>) -> ApiResult<Value> {
-    let refused = |e: serde_json::Error| {
-        ApiError::bad_request(format!("couldn't get version/kind; json parse error: {}", json_error(&e, body)))
-    };
     // If the whole body is valid UTF-8, the strings need no separate checks. Otherwise decoding fails at the first
     // invalid byte.
     let read = match std::str::from_utf8(body) {
         Ok(text) => read_json(serde_json::Deserializer::from_str(text), seed),
         Err(_) => read_json(serde_json::Deserializer::from_slice(body), seed),
     };
-    read.map_err(refused)
+    read.map_err(|error| ApiError::bad_request(format!("couldn't get version/kind; json parse error: {error}")))
 }
 
 fn read_json<'de, R: serde_json::de::Read<'de>>(
@@ -94,12 +91,6 @@ fn read_json<'de, R: serde_json::de::Read<'de>>(
     let value = seed.deserialize(&mut reader)?;
     reader.end()?;
     Ok(value)
-}
-
-/// The error in Go's words, or in ours if the text is valid JSON that is refused for another reason (such as its
-/// depth).
-fn json_error(error: &serde_json::Error, body: &[u8]) -> String {
-    crate::json_syntax::fault(body).unwrap_or_else(|| error.to_string())
 }
 
 thread_local! {
@@ -407,7 +398,7 @@ mod tests {
         assert_eq!(decode(deep.as_bytes(), ContentType::Json).unwrap_err().code(), 400);
         assert_eq!(decode(deep.as_bytes(), ContentType::Yaml).unwrap_err().code(), 400);
         let text = decode(b"{\"a\": x}", ContentType::Json).unwrap_err().to_string();
-        assert!(text.ends_with("invalid character 'x' looking for beginning of value"), "{text}");
+        assert!(text.ends_with("expected value at line 1 column 7"), "{text}");
     }
 
     #[test]

@@ -19,7 +19,6 @@ pub mod gvk;
 pub mod image;
 pub mod intstr;
 pub mod json;
-mod json_syntax;
 pub mod jsonpath;
 pub mod labels;
 pub mod managed;

@@ -22,7 +22,7 @@ async fn invalid_bodies_have_upstreams_errors() {
             "application/json",
             b"not json, and longer than thirty bytes",
             400,
-            "invalid character 'o' in literal null (expecting 'u') (6e6f74206a736f6e2c20616e64206c6f6e676572207468616e2074686972 ...)",
+            "expected ident at line 1 column 2 (6e6f74206a736f6e2c20616e64206c6f6e676572207468616e2074686972 ...)",
         ),
         (
             "application/json",

@@ -36,7 +36,7 @@ async fn invalid_deletion_options_keep_the_object() {
     let truth = "json: cannot unmarshal string into Go struct field DeleteOptions.orphanDependents of type bool";
     for path in [format!("{MAPS}/a"), MAPS.to_owned()] {
         for (body, want) in [
-            ("{", "couldn't get version/kind; json parse error: unexpected end of JSON input"),
+            ("{", "couldn't get version/kind; json parse error: EOF while parsing an object at line 1 column 1"),
             (r#"{"gracePeriodSeconds":"5"}"#, number),
             (r#"{"orphanDependents":"true"}"#, truth),
         ] {

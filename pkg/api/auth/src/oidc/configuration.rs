@@ -3,19 +3,17 @@
 
 use apimachinery::decode::decode_yaml_file;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::{text, yaml_keys};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::error::ConfigurationError;
-use super::shape;
 
 const GROUP: &str = "apiserver.config.k8s.io";
 const KIND: &str = "AuthenticationConfiguration";
 const VERSIONS: [&str; 3] = ["v1", "v1beta1", "v1alpha1"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct AuthenticationConfiguration {
     pub jwt: Vec<JwtAuthenticator>,
     /// Settings for requests without credentials; if absent, the server's default applies.
@@ -23,7 +21,7 @@ pub struct AuthenticationConfiguration {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct AnonymousConfig {
     pub enabled: bool,
     /// If there are any, a request must meet one of them.
@@ -31,14 +29,14 @@ pub struct AnonymousConfig {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct AnonymousCondition {
     pub path: String,
 }
 
 /// An issuer, and the meaning of its claims.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct JwtAuthenticator {
     pub issuer: IssuerConfig,
     pub claim_validation_rules: Vec<ClaimValidationRule>,
@@ -47,7 +45,7 @@ pub struct JwtAuthenticator {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct IssuerConfig {
     /// The `iss` claim of its tokens. By default the discovery document is found below this URL.
     pub url: String,
@@ -62,7 +60,7 @@ pub struct IssuerConfig {
 
 /// A claim with a required value, or an expression that must be true.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ClaimValidationRule {
     pub claim: String,
     pub required_value: String,
@@ -71,32 +69,38 @@ pub struct ClaimValidationRule {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ClaimMappings {
     pub username: ClaimOrExpression,
     pub groups: ClaimOrExpression,
-    pub uid: ClaimOrExpression,
+    pub uid: UidMapping,
     pub extra: Vec<ExtraMapping>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ClaimOrExpression {
     pub claim: String,
-    /// Only for names and groups.
     pub prefix: Option<String>,
     pub expression: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct UidMapping {
+    pub claim: String,
+    pub expression: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct ExtraMapping {
     pub key: String,
     pub value_expression: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct UserValidationRule {
     pub expression: String,
     pub message: String,
@@ -107,7 +111,7 @@ impl AuthenticationConfiguration {
     ///
     /// # Errors
     ///
-    /// Reports syntax errors in upstream's words. [`super::ValidatedConfig`] validates the contents.
+    /// Reports the first error of syntax or of a type. [`super::ValidatedConfig`] validates the contents.
     pub fn read(bytes: &[u8]) -> Result<Self, ConfigurationError> {
         if bytes.is_empty() {
             return Err(ConfigurationError::Empty);
@@ -119,22 +123,20 @@ impl AuthenticationConfiguration {
             )
         })?;
         let mut tree = decoded.object;
-        let version = version_of(&tree).map_err(ConfigurationError::Decoding)?;
-        let mut faults = Vec::new();
-        if !decoded.duplicates.is_empty() {
-            let text = text::read(bytes).unwrap_or_default();
-            faults.push(format!("yaml: unmarshal errors:\n  {}", yaml_keys::repeated(&text).join("\n  ")));
+        check_kind(&tree).map_err(ConfigurationError::Decoding)?;
+        if let Some(path) = decoded.duplicates.first() {
+            return Err(ConfigurationError::Decoding(format!("{path}: duplicate field")));
         }
-        faults.extend(shape::unknown_fields(&tree, version)?);
-        if !faults.is_empty() {
-            return Err(ConfigurationError::Strict(faults));
+
+        if let Some(fields) = tree.as_object_mut() {
+            fields.retain(|name, _| name != "apiVersion" && name != "kind");
         }
         drop_nulls(&mut tree);
-        apimachinery::json::from_value(&tree).map_err(|error| ConfigurationError::Decoding(error.to_string()))
+        serde_path_to_error::deserialize(tree).map_err(|error| ConfigurationError::Decoding(error.to_string()))
     }
 }
 
-fn version_of(tree: &Value) -> Result<&'static str, String> {
+fn check_kind(tree: &Value) -> Result<(), String> {
     if !tree.is_object() && !tree.is_null() {
         return Err(format!("couldn't get version/kind; expected an object, got {tree}"));
     }
@@ -146,8 +148,8 @@ fn version_of(tree: &Value) -> Result<&'static str, String> {
         }
     }
     let known = version.strip_prefix(GROUP).and_then(|rest| rest.strip_prefix('/'));
-    let known = known.and_then(|wanted| VERSIONS.into_iter().find(|version| *version == wanted));
-    known.filter(|_| kind == KIND).ok_or_else(|| format!("no kind {kind:?} is registered for version {version:?}"))
+    let is_known = kind == KIND && known.is_some_and(|version| VERSIONS.contains(&version));
+    is_known.ok_or_else(|| format!("no kind {kind:?} is registered for version {version:?}"))
 }
 
 /// Removes fields that are `null`.

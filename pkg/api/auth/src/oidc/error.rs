@@ -7,14 +7,9 @@ use apimachinery::field::aggregate;
 pub enum ConfigurationError {
     #[error("empty config data")]
     Empty,
-    /// The text is not YAML, or not of this kind.
+    /// The text is not YAML, or not of this kind, or has an unknown or repeated field.
     #[error("{0}")]
     Decoding(String),
-    #[error("json: cannot unmarshal {found} into Go struct field {field} of type {wanted}")]
-    FieldType { found: &'static str, field: String, wanted: String },
-    /// Unknown and repeated fields.
-    #[error("strict decoding error: {}", .0.join(", "))]
-    Strict(Vec<String>),
     /// The errors of its fields.
     #[error("{}", aggregate(.0))]
     Invalid(Vec<String>),

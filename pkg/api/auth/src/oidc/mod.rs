@@ -11,7 +11,6 @@ mod expressions;
 mod issuers;
 mod keys;
 mod mapping;
-mod shape;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -20,7 +19,7 @@ mod validation;
 
 pub use configuration::{
     AnonymousCondition, AnonymousConfig, AuthenticationConfiguration, ClaimMappings, ClaimOrExpression,
-    ClaimValidationRule, ExtraMapping, IssuerConfig, JwtAuthenticator, UserValidationRule,
+    ClaimValidationRule, ExtraMapping, IssuerConfig, JwtAuthenticator, UidMapping, UserValidationRule,
 };
 pub use error::{ConfigurationError, FetchError, IssuerError};
 pub use issuers::{IssuerOptions, OidcAuthenticator};

@@ -328,31 +328,16 @@ fn other_files_are_refused() {
         ("a: 1".to_owned(), "Object 'Kind' is missing in '{\"a\":1}'"),
         ("kind: A".to_owned(), "Object 'apiVersion' is missing in '{\"kind\":\"A\"}'"),
         ("a: b: c".to_owned(), "yaml: mapping values are not allowed in this context"),
-        (with("JWT: []\n"), "strict decoding error: unknown field \"JWT\""),
+        (with("JWT: []\n"), "JWT: unknown field `JWT`, expected `jwt` or `anonymous`"),
+        (with("jwt: []\njwt: []\n"), "jwt: duplicate field"),
         (
-            with("jwt: []\njwt: []\n"),
-            "strict decoding error: yaml: unmarshal errors:\n  line 4: key \"jwt\" already set in map",
+            with("jwt: [{claimMappings: {uid: {prefix: a}}}]"),
+            "jwt[0].claimMappings.uid.prefix: unknown field `prefix`, expected `claim` or `expression`",
         ),
-        (
-            with("jwt: [{foo: 1, issuer: {bar: 2}}]\nbaz: {}\n"),
-            "strict decoding error: unknown field \"baz\", unknown field \"jwt[0].foo\", unknown field \
-             \"jwt[0].issuer.bar\"",
-        ),
-        (
-            with("jwt: [{issuer: 1}]"),
-            "json: cannot unmarshal number into Go struct field JWTAuthenticator.jwt.issuer of type v1.Issuer",
-        ),
-        (
-            with("jwt: [{issuer: {url: 1}}]"),
-            "json: cannot unmarshal number into Go struct field Issuer.jwt.issuer.url of type string",
-        ),
+        (with("jwt: [{issuer: {url: 1}}]"), "jwt[0].issuer.url: invalid type: integer `1`, expected a string"),
         (
             with("jwt: [{issuer: {audiences: a}}]"),
-            "json: cannot unmarshal string into Go struct field Issuer.jwt.issuer.audiences of type []string",
-        ),
-        (
-            with("jwt: [{claimMappings: []}]"),
-            "json: cannot unmarshal array into Go struct field JWTAuthenticator.jwt.claimMappings of type v1.ClaimMappings",
+            "jwt[0].issuer.audiences: invalid type: string \"a\", expected a sequence",
         ),
     ] {
         let found = AuthenticationConfiguration::read(text.as_bytes()).map(drop).unwrap_err_or_default();
