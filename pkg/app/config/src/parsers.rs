@@ -6,8 +6,7 @@ use apimachinery::quantity::Quantity;
 
 /// Parses a duration in Go's notation.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let nanos = if text == "0" { Some(0) } else { apimachinery::duration::parse_go_duration(text) };
-    let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
+    let nanos = apimachinery::duration::parse_go_duration(text).and_then(|nanos| u64::try_from(nanos).ok());
     nanos.map(Duration::from_nanos).ok_or_else(|| "not a duration such as 30m or 24h".to_owned())
 }
 

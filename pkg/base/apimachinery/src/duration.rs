@@ -1,4 +1,4 @@
-//! Ages in the notation of tables: `5m`, `3d4h`. Follows `k8s.io/apimachinery/pkg/util/duration`.
+//! Go's durations, and ages in the notation of tables: `5m`, `3d4h`. Follows `k8s.io/apimachinery/pkg/util/duration`.
 
 /// The age of `seconds`, as upstream's `HumanDuration` writes it.
 pub fn human_duration(seconds: i64) -> String {
@@ -25,38 +25,50 @@ fn two(big: i64, big_unit: &str, small: i64, small_unit: &str) -> String {
     if small == 0 { format!("{big}{big_unit}") } else { format!("{big}{big_unit}{small}{small_unit}") }
 }
 
-/// A Go duration such as `1h2m3.5s` in nanoseconds.
+/// Units of durations in nanoseconds.
+const UNITS: &[(&str, i128)] = &[
+    ("ns", 1),
+    ("us", 1_000),
+    ("µs", 1_000),
+    ("μs", 1_000),
+    ("ms", 1_000_000),
+    ("s", 1_000_000_000),
+    ("m", 60_000_000_000),
+    ("h", 3_600_000_000_000),
+];
+
+/// Parses a duration in Go's notation into nanoseconds: `1h30m`, `-1.5s`, `0`.
 pub fn parse_go_duration(text: &str) -> Option<i64> {
-    let (negative, mut rest) = match text.as_bytes().first()? {
-        b'-' => (true, &text[1..]),
-        b'+' => (false, &text[1..]),
-        _ => (false, text),
-    };
-    if rest == "0" {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    if unsigned == "0" {
         return Some(0);
     }
-    let mut total: f64 = 0.0;
-    if rest.is_empty() {
+    if unsigned.is_empty() {
         return None;
     }
+    let mut rest = unsigned;
+    let mut sum = 0_i128;
     while !rest.is_empty() {
-        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..number_end].parse().ok()?;
-        rest = &rest[number_end..];
-        let unit_end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let nanos = match &rest[..unit_end] {
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
-            _ => return None,
-        };
-        total += number * nanos;
-        rest = &rest[unit_end..];
+        let number = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
+        let (digits, after) = rest.split_at(number);
+        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len()));
+        let (_, scale) = UNITS.iter().find(|(name, _)| *name == unit)?;
+        sum = sum.checked_add(scaled(digits, *scale)?)?;
+        rest = after;
     }
-    (total <= i64::MAX as f64).then_some(if negative { -(total as i64) } else { total as i64 })
+    i64::try_from(if text.starts_with('-') { -sum } else { sum }).ok()
+}
+
+/// Multiplies a decimal number by a scale; fractions of the result are dropped.
+fn scaled(number: &str, scale: i128) -> Option<i128> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') || whole.len() > 19 {
+        return None;
+    }
+    let fraction = &fraction[..fraction.len().min(18)];
+    let value = |digits: &str| if digits.is_empty() { Some(0) } else { digits.parse::<i128>().ok() };
+    let power = 10_i128.pow(u32::try_from(fraction.len()).ok()?);
+    Some(value(whole)? * scale + value(fraction)? * scale / power)
 }
 
 /// Nanoseconds as Go writes a duration: `1h2m3.5s`, `300ms`.
@@ -126,12 +138,14 @@ mod tests {
             ("300ms", 300_000_000, "300ms"),
             ("-2m", -120_000_000_000, "-2m0s"),
             ("0", 0, "0s"),
+            (".5s", 500_000_000, "500ms"),
+            ("2562047h0.000000001s", 9_223_369_200_000_000_001, "2562047h0m0.000000001s"),
             ("24h", 86_400_000_000_000, "24h0m0s"),
         ] {
             assert_eq!(parse_go_duration(text), Some(nanos), "{text}");
             assert_eq!(format_go_duration(nanos), canonical);
         }
-        for bad in ["", "1", "s", "1x", "1s2", "--1s"] {
+        for bad in ["", "1", "s", "1x", "1s2", "--1s", "1d", "9999999h", "-", ".s"] {
             assert_eq!(parse_go_duration(bad), None, "{bad}");
         }
     }

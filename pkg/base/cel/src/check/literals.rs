@@ -1,15 +1,17 @@
 //! Checks literals that are used as durations, times and regular expressions. Only definite errors are reported.
 
+use apimachinery::duration::parse_go_duration;
+
 use crate::ast::{Expr, ExprKind, Literal};
 use crate::issue::Issues;
 use crate::pattern::fault;
-use crate::value::{Instant, parse_duration};
+use crate::value::Instant;
 
 type Rule = fn(&str) -> bool;
 
 /// Functions whose first argument is such a text, and the check for it.
 const RULES: &[(&str, Rule)] = &[
-    ("duration", |text| parse_duration(text).is_some()),
+    ("duration", |text| parse_go_duration(text).is_some()),
     ("timestamp", |text| Instant::parse(text).is_some()),
     ("matches", |text| fault(text).is_none()),
 ];
@@ -40,10 +42,10 @@ mod tests {
     #[test]
     fn durations_and_times_are_told_from_others() {
         for good in ["0", "1s", "-1.5h", "+1h30m2.5s", ".5s", "10µs", "2540400h", "1ns"] {
-            assert!(parse_duration(good).is_some(), "{good}");
+            assert!(parse_go_duration(good).is_some(), "{good}");
         }
         for wrong in ["", "-", "1", "1d", "s", "1 s", "1s ", "1.2.3s", "9999999h", "1x2s"] {
-            assert!(parse_duration(wrong).is_none(), "{wrong}");
+            assert!(parse_go_duration(wrong).is_none(), "{wrong}");
         }
         for good in ["2023-06-14T10:00:00Z", "2024-02-29T23:59:59.999999999+01:00", "0001-01-01T00:00:00-00:00"] {
             assert!(Instant::parse(good).is_some(), "{good}");

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use apimachinery::duration::parse_go_duration;
+
 use super::operators::{overflow, unsigned_overflow};
 use super::{Function, of};
 use crate::failure::{EvalError, Outcome};
 use crate::run::{CostMeter, one, prices};
-use crate::value::{Instant, Value, parse_duration, seconds_text};
+use crate::value::{Instant, Value, seconds_text};
 
 pub const TABLE: &[Function] = &[
     of("bool", to_bool, one),
@@ -83,7 +85,7 @@ fn to_duration<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
         [value @ Value::Duration(_)] => Ok(value.clone()),
         [Value::Int(nanos)] => Ok(Value::Duration(*nanos)),
         [Value::String(text)] => {
-            parse_duration(text).map(Value::Duration).ok_or_else(|| unreadable("google.protobuf.Duration"))
+            parse_go_duration(text).map(Value::Duration).ok_or_else(|| unreadable("google.protobuf.Duration"))
         }
         _ => Err(EvalError::Misfit),
     }

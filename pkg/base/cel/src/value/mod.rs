@@ -27,7 +27,7 @@ pub use list::List;
 pub use map::{Map, MapKey};
 pub use object::Object;
 pub use object::ObjectTypeError;
-pub use time::{CivilTime, Instant, MIN_SECONDS, parse_date, parse_duration, seconds_text};
+pub use time::{CivilTime, Instant, MIN_SECONDS, parse_date, seconds_text};
 
 /// The value of an expression. It borrows from the expression's data.
 #[derive(Clone, Debug)]

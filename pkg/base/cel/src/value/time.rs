@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use apimachinery::duration::parse_go_duration;
 use apimachinery::time::time_zone;
 
 use crate::failure::EvalError;
@@ -227,55 +228,9 @@ impl fmt::Display for Instant {
     }
 }
 
-/// Units of durations in nanoseconds.
-const UNITS: &[(&str, i128)] = &[
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("μs", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-];
-
-/// Parses a duration in Go's notation: `1h30m`, `-1.5s`, `0`.
-pub fn parse_duration(text: &str) -> Option<i64> {
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-    if unsigned == "0" {
-        return Some(0);
-    }
-    if unsigned.is_empty() {
-        return None;
-    }
-    let mut rest = unsigned;
-    let mut sum = 0_i128;
-    while !rest.is_empty() {
-        let number = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (digits, after) = rest.split_at(number);
-        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len()));
-        let (_, scale) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        sum = sum.checked_add(scaled(digits, *scale)?)?;
-        rest = after;
-    }
-    i64::try_from(if text.starts_with('-') { -sum } else { sum }).ok()
-}
-
-/// Multiplies a decimal number by a scale; fractions of the result are dropped.
-fn scaled(number: &str, scale: i128) -> Option<i128> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') || whole.len() > 19 {
-        return None;
-    }
-    let fraction = &fraction[..fraction.len().min(18)];
-    let value = |digits: &str| if digits.is_empty() { Some(0) } else { digits.parse::<i128>().ok() };
-    let power = 10_i128.pow(u32::try_from(fraction.len()).ok()?);
-    Some(value(whole)? * scale + value(fraction)? * scale / power)
-}
-
 /// Parses the durations that schemas allow: Go's notation, and `3 days`, `1w` and the like.
 pub fn parse_schema_duration(text: &str) -> Option<i64> {
-    parse_duration(text).or_else(|| {
+    parse_go_duration(text).or_else(|| {
         let text = text.trim();
         let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
         let seconds = match unit.trim().to_ascii_lowercase().as_str() {
@@ -332,22 +287,9 @@ mod tests {
 
     #[test]
     fn durations_are_read() {
-        for (text, want) in [
-            ("1h30m", Some("5400s")),
-            ("-1.5s", Some("-1.5s")),
-            ("1.000000001s", Some("1.000000001s")),
-            ("0", Some("0s")),
-            (".5s", Some("0.5s")),
-            ("1d", None),
-            ("", None),
-            ("1", None),
-            ("9999999h", None),
-            ("-", None),
-            (".s", None),
-        ] {
-            assert_eq!(parse_duration(text).map(seconds_text).as_deref(), want, "{text}");
+        for (text, want) in [("1h30m", "5400s"), ("-1.5s", "-1.5s"), ("0", "0s"), ("3 days", "259200s")] {
+            assert_eq!(parse_schema_duration(text).map(seconds_text).as_deref(), Some(want), "{text}");
         }
-        assert_eq!(parse_schema_duration("3 days").map(seconds_text).as_deref(), Some("259200s"));
         assert_eq!(parse_schema_duration("1x"), None);
     }
 }

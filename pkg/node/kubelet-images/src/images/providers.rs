@@ -195,8 +195,7 @@ impl CredentialProvider {
 }
 
 fn duration(text: &str) -> Option<Duration> {
-    let nanos = if text == "0" { 0 } else { parse_go_duration(text)? };
-    u64::try_from(nanos).ok().map(Duration::from_nanos)
+    u64::try_from(parse_go_duration(text)?).ok().map(Duration::from_nanos)
 }
 
 /// Makes an entry of each line that a provider prints, which may quote a pod's image.
