@@ -1,5 +1,6 @@
 //! The fields that a cluster creates itself.
 
+use apimachinery::patch::Pointer;
 use serde_json::Value;
 
 use crate::selection::built_in_kind;
@@ -77,8 +78,7 @@ fn of_claim(claim: &Value, volumes: &[Value], notes: &mut Vec<String>) -> &'stat
 }
 
 fn remove(object: &mut Value, pointer: &str) {
-    let Some((parent, name)) = pointer.rsplit_once('/') else { return };
-    if let Some(parent) = object.pointer_mut(parent).and_then(Value::as_object_mut) {
-        parent.remove(&name.replace("~1", "/"));
+    if let Ok(pointer) = Pointer::parse(pointer) {
+        pointer.delete(object);
     }
 }

@@ -1,6 +1,7 @@
 //! The stopped form of a workload, and the way back from it. An annotation on the object keeps its former values.
 
 use apimachinery::meta::ObjectExt as _;
+use apimachinery::patch::{Pointer, Token};
 use serde_json::{Map, Value, json};
 
 use crate::selection::annotation;
@@ -8,10 +9,6 @@ use crate::selection::annotation;
 /// Its value has the former value of each changed field, by JSON pointer.
 pub const STOPPED: &str = "coracle.io/stopped-by-import";
 const WHEN_SCALED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
-
-fn escaped(key: &str) -> String {
-    key.replace('/', "~1")
-}
 
 /// The fields that keep an object from running pods, with their values.
 fn stopped_fields(object: &Value, mark: &str) -> Vec<(String, Value)> {
@@ -25,13 +22,13 @@ fn stopped_fields(object: &Value, mark: &str) -> Vec<(String, Value)> {
             vec![field("/spec/replicas", 0.into())]
         }
         ("apps/v1", "DaemonSet") => {
-            vec![(format!("/spec/template/spec/nodeSelector/{}", escaped(mark)), "true".into())]
+            vec![(format!("/spec/template/spec/nodeSelector/{}", Token::new(mark).encoded()), "true".into())]
         }
         ("batch/v1", "CronJob" | "Job") => vec![field("/spec/suspend", true.into())],
         ("v1", "Pod") => vec![field("/spec/schedulingGates", json!([{"name": mark}]))],
         // Its Job would upgrade the release, and so start the workloads.
         ("helm.cattle.io/v1", "HelmChart") => {
-            vec![(format!("/metadata/annotations/{}", escaped(addons::helm::UNMANAGED)), "true".into())]
+            vec![(format!("/metadata/annotations/{}", Token::new(addons::helm::UNMANAGED).encoded()), "true".into())]
         }
         _ => Vec::new(),
     }
@@ -42,7 +39,9 @@ fn former_values(object: &Value, mark: &str) -> Map<String, Value> {
 }
 
 fn set(patch: &mut Value, pointer: &str, value: Value) {
-    *pointer.split('/').skip(1).fold(patch, |parent, name| &mut parent[name.replace("~1", "/")]) = value;
+    if let Ok(pointer) = Pointer::parse(pointer) {
+        *pointer.tokens().fold(patch, |parent, name| &mut parent[&*name.decoded()]) = value;
+    }
 }
 
 /// A merge patch, unless the object is stopped or runs no pods.

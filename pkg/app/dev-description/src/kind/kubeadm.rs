@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use apimachinery::patch::{Pointer, Token};
 use serde_json::{Map, Value};
 
 use crate::description::NodeDescription;
@@ -50,11 +51,12 @@ fn as_merge_patch(operation: &FileField<'_>) -> Option<Value> {
         return verb.accept(Err("only add and replace are supported"));
     }
 
-    let wrap = |inner, key: &str| match key == "-" || key.parse::<usize>().is_ok() {
-        true => Value::Array(vec![inner]),
-        false => Map::from_iter([(key.replace("~1", "/").replace("~0", "~"), inner)]).into(),
+    let pointer = path.accept(Pointer::parse(path.required().text()?))?;
+    let wrap = |inner, key: Token<'_>| match key.to_index() {
+        Ok(_) => Value::Array(vec![inner]),
+        Err(_) => Map::from_iter([(key.decoded().into_owned(), inner)]).into(),
     };
-    Some(path.required().text()?.trim_start_matches('/').rsplit('/').fold(value.value.clone(), wrap))
+    Some(Vec::from_iter(pointer.tokens()).into_iter().rfold(value.value.clone(), wrap))
 }
 
 fn apply_document(node: &mut NodeDescription, kind: &FileField<'_>, patch: &FileField<'_>, scope: PatchScope) {

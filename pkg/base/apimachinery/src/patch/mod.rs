@@ -10,7 +10,7 @@ mod strategic_order;
 mod strategic_tests;
 
 use json_patch::PatchOperation;
-use json_patch::jsonptr::Pointer;
+pub use json_patch::jsonptr::{Pointer, Token};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 

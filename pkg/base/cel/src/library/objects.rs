@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::patch::Token;
+
 use super::{Function, of, operators};
 use crate::failure::{EvalError, Outcome};
 use crate::run::{CostMeter, one, prices};
@@ -67,7 +69,7 @@ fn plain<'a>(value: &Value<'a>, meter: &mut CostMeter) -> Outcome<'a> {
 fn escape_key<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let [Value::String(key)] = args else { return Err(EvalError::Misfit) };
     meter.reserve(key.len().saturating_mul(2))?;
-    Ok(Value::text(key.replace('~', "~0").replace('/', "~1")))
+    Ok(Value::text(Token::new(&key[..]).encoded().to_owned()))
 }
 
 /// Whether a device attribute equals a value, or is a list that contains it.
