@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::anyhow;
-use apimachinery::text::{yaml_as_text, yaml_fault};
+use apimachinery::text::yaml_as_text;
 use serde_json::Value;
 
 /// The value of a key.
@@ -42,7 +42,7 @@ pub fn parse(bytes: &[u8]) -> anyhow::Result<BTreeMap<String, ConfigValue>> {
         return Ok(BTreeMap::new());
     }
     let fault = |why: &str| anyhow!("not a YAML map of flag names: {why}");
-    match yaml_as_text(&text).map_err(|error| fault(&yaml_fault(&error)))? {
+    match yaml_as_text(&text).map_err(|error| fault(&error.to_string()))? {
         Value::Null => Ok(BTreeMap::new()),
         Value::Object(keys) => Ok(keys.into_iter().map(|(key, value)| (key, ConfigValue::of(value))).collect()),
         _ => Err(fault("each line must look like `name: value`")),

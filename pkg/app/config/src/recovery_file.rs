@@ -1,4 +1,4 @@
-//! The one file that a recovery needs. It is a key file of age, so that `age --identity` and earlier versions read it too.
+//! The one file that a recovery needs. It is a key file of age, so that `age --identity` reads it too.
 //! Comments of the form `#: KEY: VALUE` add the bucket, and the contents of the files that no backup has.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Gives a recovery file its lines back. Password managers join them, and people add titles and quotes.
+//! Gives a recovery file its lines back. Password managers join them, and people add titles.
 //!
 //! A message names the line and the cause, and never quotes the text, which is secret.
 
@@ -28,7 +28,6 @@ const BEGINNINGS: [&str; 10] = [
     "#Torecoverablankmachine:",
     KEY_START,
 ];
-const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
 
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum RecoveryTextError {
@@ -40,24 +39,20 @@ pub enum RecoveryTextError {
     BrokenKey(usize),
     #[error("line {0} is neither a comment nor a key; if it is the rest of the line before it, join the two")]
     Wrapped(usize),
-    #[error("it is a document in RTF; save it as plain text")]
-    RichText,
 }
 
-/// The lines as `age` and earlier versions would read them.
+/// The lines as `age` would read them.
 pub(crate) struct MendedText {
     pub lines: Vec<String>,
     /// Some of the comments were plain text, such as a title.
     pub had_plain_text: bool,
 }
 
-/// The text without invisible characters. A title may have any encoding, because the rest is ASCII.
+/// A title may have any encoding, because the rest is ASCII. Web pages turn spaces into no-break spaces.
 pub(crate) fn read(file: impl Read) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     file.take(BYTES_MAX).read_to_end(&mut bytes)?;
-    let text = apimachinery::text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
-    let visible = text.chars().filter(|it| !matches!(it, '\0' | '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{feff}'));
-    Ok(visible.map(|it| if it.is_whitespace() && !it.is_ascii() { ' ' } else { it }).collect())
+    Ok(apimachinery::text::decode(&bytes).replace('\u{a0}', " "))
 }
 
 /// Whether the text is meant to be a recovery file, even a damaged one. A snapshot may contain anybody's keys.
@@ -78,8 +73,7 @@ fn beginnings_in(text: &str) -> Vec<usize> {
 
 /// Splits a line that has several. A comment with one setting or key in it stays: the user has turned that off.
 fn split(line: &str) -> Vec<&str> {
-    let line = line.trim_start_matches([' ', '>']).trim();
-    let line = line.strip_prefix(QUOTES).and_then(|rest| rest.strip_suffix(QUOTES)).unwrap_or(line);
+    let line = line.trim();
     let mut starts = beginnings_in(line);
     if line.starts_with('#') && starts.len() < 2 {
         return vec![line];
@@ -91,17 +85,12 @@ fn split(line: &str) -> Vec<&str> {
     while let Some(start) = starts.pop() {
         let (before, part) = rest.split_at(start);
         let (own, after) = part.split_at(length_of_line(part, is_joined));
-        parts.extend([after, own].map(without_escaped_line_end));
+        parts.extend([after, own]);
         rest = before;
     }
     parts.push(rest);
     parts.reverse();
     parts
-}
-
-/// JSON spells its line ends out.
-fn without_escaped_line_end(part: &str) -> &str {
-    part.trim_end().trim_end_matches("\\n").trim_end_matches("\\r")
 }
 
 /// The user's comment, or another remark, may follow a key or a joined setting.
@@ -114,10 +103,6 @@ fn length_of_line(part: &str, is_joined: bool) -> usize {
 }
 
 pub(crate) fn mend(text: &str) -> Result<MendedText, RecoveryTextError> {
-    if text.starts_with("{\\rtf") {
-        return Err(RecoveryTextError::RichText);
-    }
-
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut mended = MendedText { lines: Vec::new(), had_plain_text: false };
     let mut has_key = false;
@@ -189,21 +174,17 @@ mod tests {
         let texts = [
             text.replace('\n', " "),
             text.replace('\n', ""),
-            text.replace('\n', "\\n"),
             text.replace('\n', "\r"),
             text.replace('\n', "\r\n\r\n"),
             text.replace(' ', "\u{a0}"),
             text.to_owned() + "Ask Ann before you use it",
-            text.replace("\n#", "\n  > #"),
             format!("Production cluster\n{text}"),
             format!("# Production {}", text.replace('\n', " ")),
-            format!("\u{feff}\"{text}\""),
-            format!("'{}'", text.replace('\n', " ")),
+            format!("\u{feff}{text}"),
             format!("```\n{text}```\n"),
-            String::from_iter(text.lines().map(|line| format!("\"{line}\"\n"))),
             format!("# #: etcd-s3-bucket: off\n# {}\n{text}", RecoveryKey::generate().0.lines().last().unwrap()),
         ];
-        let encoded = [utf16(&format!("\u{feff}{text}")), utf16(&text), [b"B\xfcro\n", text.as_bytes()].concat()];
+        let encoded = [utf16(&format!("\u{feff}{text}")), [b"B\xfcro\n", text.as_bytes()].concat()];
 
         for (index, bytes) in texts.map(String::into_bytes).into_iter().chain(encoded).enumerate() {
             let copy = parse(&bytes).unwrap_or_else(|error| panic!("{index}: {error}"));
@@ -223,7 +204,6 @@ mod tests {
             (text.replace(KEY_START, &format!("# {KEY_START}")), RecoveryTextError::KeyInComment(last)),
             (text.split(KEY_START).next().unwrap().to_owned(), RecoveryTextError::NoKey),
             (text.replace("bucket: new", "bucket:\nnew"), RecoveryTextError::Wrapped(5)),
-            (format!("{{\\rtf1 {text}}}"), RecoveryTextError::RichText),
         ] {
             assert_eq!(parse(damaged.as_bytes()).err().unwrap().downcast_ref(), Some(&cause));
         }

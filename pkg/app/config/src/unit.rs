@@ -68,8 +68,7 @@ fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(UnitOrigin, ServiceInvocation
 
 /// The texts of files, however an editor has saved them.
 pub(crate) fn texts(read: ReadFiles<'_>, paths: &[PathBuf]) -> anyhow::Result<BTreeMap<PathBuf, String>> {
-    let text = |bytes: &[u8]| apimachinery::text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes)).into();
-    Ok(read(paths)?.into_iter().map(|(path, bytes)| (path, text(&bytes))).collect())
+    Ok(read(paths)?.into_iter().map(|(path, bytes)| (path, apimachinery::text::decode(&bytes).into())).collect())
 }
 
 /// The pairs `KEY=VALUE` of a unit. A backslash continues a line.

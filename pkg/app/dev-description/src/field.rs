@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use apimachinery::text::{SettingsError, yaml_as_text, yaml_fault};
+use apimachinery::text::{SettingsError, yaml_as_text};
 use serde_json::Value;
 
 use crate::DescriptionError;
@@ -17,11 +17,7 @@ pub(crate) fn parse_yaml(text: &str) -> Result<Value, SettingsError> {
     if text.trim().is_empty() {
         return Ok(Value::Null);
     }
-    yaml_as_text(text).map_err(|error| {
-        let fault = yaml_fault(&error);
-        // The parser's advice is for programmers.
-        SettingsError::Yaml(fault.split("; use from_").next().unwrap_or_default().to_owned())
-    })
+    yaml_as_text(text)
 }
 
 fn without_empty_last_document(text: &str) -> &str {

@@ -138,7 +138,7 @@ fn yaml_error(error: &str, text: &str) -> String {
 
 /// The first document of a file that a person wrote, such as a policy.
 pub fn decode_yaml_file(bytes: &[u8]) -> ApiResult<DecodedBody> {
-    check_spaces(&crate::text::read(bytes).unwrap_or_default())?;
+    check_spaces(&crate::text::decode(bytes))?;
     decode(bytes, ContentType::Yaml)
 }
 
@@ -162,6 +162,8 @@ pub(crate) fn yaml_options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         legacy_octal_numbers: true,
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
+        // Keys such as `yes` and `on` are booleans too, as in upstream.
+        no_schema: true,
         with_snippet: false,
         // The weight limits what aliases expand to, however many share an anchor.
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_depth: DEPTH_MAX },
@@ -294,7 +296,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
 }
 
 /// A map key. Numbers and booleans in YAML become text, as in upstream's converter.
-struct MapKey;
+pub(crate) struct MapKey;
 
 impl<'de> DeserializeSeed<'de> for MapKey {
     type Value = String;
@@ -372,10 +374,10 @@ mod tests {
 
     #[test]
     fn yaml_as_kubectl_reads_it() {
-        let body = b"a: 0644\nb: yes\nc: \"yes\"\nd: 1.5\ne:\n- x: 1\n  x: 2\nf: ~\n1: one\ntrue: t\ng: 1e3\nh: 0x1f\ni: 12E\nj: |\n  x\n  y\n";
+        let body = b"a: 0644\nb: yes\nc: \"yes\"\nd: 1.5\ne:\n- x: 1\n  x: 2\nf: ~\n1: one\ntrue: t\ng: 1e3\nh: 0x1f\ni: 12E\nk: 0X1F\nl:\noff: o\nj: |\n  x\n  y\n";
         let decoded = decode(body, ContentType::Yaml).unwrap();
         let expected = json!({"a": 420, "b": true, "c": "yes", "d": 1.5, "e": [{"x": 2}], "f": null, "1": "one",
-            "true": "t", "g": 1000.0, "h": 31, "i": "12E", "j": "x\ny\n"});
+            "true": "t", "g": 1000.0, "h": 31, "i": "12E", "k": 31, "l": null, "false": "o", "j": "x\ny\n"});
         assert_eq!(decoded.object, expected);
         assert_eq!(decoded.duplicates, ["e[0].x"]);
     }

@@ -16,37 +16,32 @@ pub struct NotText {
     pub encoding: &'static str,
 }
 
-/// The text of a YAML document, without its byte-order mark.
-pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    match bytes {
-        [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes),
-        [0xfe, 0xff, units @ ..] => utf16(units, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, text @ ..] | text => std::str::from_utf8(text).map(Cow::Borrowed).map_err(|error| {
-            let good = &text[..error.valid_up_to()];
-            NotText { line: 1 + good.iter().filter(|byte| **byte == b'\n').count(), encoding: "UTF-8" }
-        }),
-    }
+/// The text without its byte-order mark. What is not valid becomes U+FFFD, so this is for files that may have any
+/// encoding where it does not matter, as in a comment.
+pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
+    encoding_rs::UTF_8.decode(bytes).0
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, NotText> {
-    let (pairs, rest) = bytes.as_chunks();
-    let mut text = String::with_capacity(pairs.len());
-    let fault = |text: &str| NotText { line: 1 + text.matches('\n').count(), encoding: "UTF-16" };
-    for character in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        text.push(character.map_err(|_| fault(&text))?);
+/// Like [`decode`], but refuses what is not valid.
+pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
+    match encoding_rs::UTF_8.decode(bytes) {
+        (text, _, false) => Ok(text),
+        (text, encoding, true) => {
+            let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+            Err(NotText { line: 1 + valid.matches('\n').count(), encoding: encoding.name() })
+        }
     }
-    if rest.is_empty() { Ok(Cow::Owned(text)) } else { Err(fault(&text)) }
 }
 
 /// The place and the kind of an error in YAML. It quotes nothing of the text, which may hold passwords.
-pub fn yaml_fault(error: &serde_saphyr::Error) -> String {
+fn yaml_fault(error: serde_saphyr::Error) -> SettingsError {
     let text = error.without_snippet().to_string();
     let kind = text.split(" at line ").next().unwrap_or_default();
-    let kind = kind.split([':', '"', '`', '\n']).next().unwrap_or_default().trim();
-    match error.location() {
+    let kind = kind.split([':', ';', '"', '`', '\n']).next().unwrap_or_default().trim();
+    SettingsError::Yaml(match error.location() {
         Some(place) => format!("line {}, column {}: {kind}", place.line(), place.column()),
         None => kind.to_owned(),
-    }
+    })
 }
 
 /// Why a file of settings cannot be used.
@@ -73,9 +68,7 @@ pub fn read_settings(file: impl std::io::Read) -> Result<String, SettingsError> 
     if bytes.len() as u64 > SETTINGS_BYTES_MAX {
         return Err(SettingsError::TooLarge);
     }
-    let text = read(&bytes)?;
-    check_spaces(&text)?;
-    Ok(text.into_owned())
+    Ok(read(&bytes)?.into_owned())
 }
 
 /// The settings in a file of YAML or JSON; the defaults if it is empty.
@@ -84,20 +77,27 @@ pub fn parse_settings<T: serde::de::DeserializeOwned + Default>(file: impl std::
     if text.trim().is_empty() {
         return Ok(T::default());
     }
-    let parsed: Option<T> = serde_saphyr::from_str(&text).map_err(|error| SettingsError::Yaml(yaml_fault(&error)))?;
+    check_spaces(&text)?;
+    // A blank value counts as an empty list or map.
+    let options = serde_saphyr::options! { null_as_string: true, coerce_quoted_scalars: true };
+    let parsed: Option<T> = serde_saphyr::from_str_with_options(&text, options).map_err(yaml_fault)?;
     Ok(parsed.unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
     fn a_blank_list_is_empty_and_a_number_may_have_a_capital_prefix() {
-        let read: std::collections::BTreeMap<String, Vec<u32>> =
-            parse_settings(&b"blank:\nmodes: [0X1F]\n"[..]).unwrap();
+        let read: BTreeMap<String, Vec<u32>> = parse_settings(&b"blank:\nmodes: [0X1F]\n"[..]).unwrap();
         assert!(read["blank"].is_empty());
         assert_eq!(read["modes"], [31]);
+        let read: BTreeMap<String, BTreeMap<String, bool>> =
+            parse_settings(&b"blank:\nset: {a: 'true'}\n"[..]).unwrap();
+        assert!(read["blank"].is_empty() && read["set"]["a"]);
     }
 
     fn encoded(text: &str, mark: [u8; 2], bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -124,13 +124,7 @@ mod tests {
         assert_eq!(why(b"a: b\nc: \xe9t\xe9\n"), "line 2: the text is not UTF-8");
         let mut cut = encoded("a\nb\nc", [0xff, 0xfe], u16::to_le_bytes);
         cut.pop();
-        assert_eq!(why(&cut), "line 3: the text is not UTF-16");
-        assert_eq!(why(&[0xfe, 0xff, 0xd8, 0x00, 0x00, 0x61]), "line 1: the text is not UTF-16");
-    }
-
-    #[test]
-    fn a_no_break_space_is_named() {
-        let error = read_settings("node-name:\u{a0}one\ntls-san: [a]\n".as_bytes()).unwrap_err().to_string();
-        assert!(error.starts_with("line 1, column 11: a no-break space (U+00A0)"), "{error}");
+        assert_eq!(why(&cut), "line 3: the text is not UTF-16LE");
+        assert_eq!(why(&[0xfe, 0xff, 0xd8, 0x00, 0x00, 0x61]), "line 1: the text is not UTF-16BE");
     }
 }

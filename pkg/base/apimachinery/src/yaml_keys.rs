@@ -6,7 +6,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 
-use crate::decode::{STRICT_ERRORS_MAX, yaml_options};
+use crate::decode::{MapKey, STRICT_ERRORS_MAX, yaml_options};
 
 /// `line 3: key "a" already set in map` for each duplicate key in the first document. Errors within a value come before
 /// those of its key. Returns nothing for invalid YAML.
@@ -74,7 +74,7 @@ impl<'de> Visitor<'de> for YamlKeyVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Self::Value, A::Error> {
         let mut all = Vec::new();
         let mut keys = HashSet::new();
-        while let Some(key) = access.next_key::<String>()? {
+        while let Some(key) = access.next_key_seed(MapKey)? {
             if all.len() >= STRICT_ERRORS_MAX {
                 access.next_value::<IgnoredAny>()?;
                 continue;

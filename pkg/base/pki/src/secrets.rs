@@ -80,8 +80,8 @@ impl SecretKey {
             |why: String| Error::Unreadable { path: path.to_owned(), what: "list of keys", why, remedy: REMEDY };
         let bytes =
             std::fs::read(path).map_err(|source| Error::Io { action: "read", path: path.to_owned(), source })?;
-        let text = String::from_utf8_lossy(&bytes);
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
+        let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+        let lines = text.lines().map(str::trim).zip(1..);
         let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
         let keys =
             lines.map(|(line, number)| Self::parse(line).map_err(|_| unreadable(format!("line {number} is no key"))));

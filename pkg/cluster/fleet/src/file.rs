@@ -87,8 +87,7 @@ impl ClusterFile {
     }
 
     fn parse(text: &str, path: &Path, program: BinaryInfo) -> Result<Self, Error> {
-        let top = apimachinery::text::yaml_as_text(text)
-            .map_err(|error| Error::file(path)(apimachinery::text::yaml_fault(&error)))?;
+        let top = apimachinery::text::yaml_as_text(text).map_err(Error::file(path))?;
         let mut reader =
             ClusterFileReader { directory: path.parent().unwrap_or(Path::new("")), program, problems: Vec::new() };
         let file = reader.file(&top);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use apimachinery::text::{SettingsError, naming_invisible, read_settings, yaml_as_text, yaml_fault};
+use apimachinery::text::{SettingsError, naming_invisible, read_settings, yaml_as_text};
 use cri::v1;
 
 use self::fields::YamlField;
@@ -93,7 +93,7 @@ impl Registries {
     }
 
     pub(crate) fn parse(text: impl std::io::Read) -> Result<Self, Error> {
-        let file = yaml_as_text(&read_settings(text)?).map_err(|error| SettingsError::Yaml(yaml_fault(&error)))?;
+        let file = yaml_as_text(&read_settings(text)?)?;
         let problems = RefCell::default();
         let [mirrors, configs, auths] = YamlField::top(&file, &problems).fields(["mirrors", "configs", "auths"]);
         let mut all = Self::default();

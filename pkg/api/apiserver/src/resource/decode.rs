@@ -156,8 +156,7 @@ impl DuplicateKeys {
 
     /// Finds the lines in YAML, if there are any `duplicates`.
     pub fn in_yaml(duplicates: Vec<String>, body: &[u8]) -> Self {
-        let text = text::read(body).unwrap_or_default();
-        if duplicates.is_empty() { Self::NONE } else { Self::Lines(yaml_keys::repeated(&text)) }
+        if duplicates.is_empty() { Self::NONE } else { Self::Lines(yaml_keys::repeated(&text::decode(body))) }
     }
 
     fn is_empty(&self) -> bool {

@@ -58,8 +58,7 @@ fn certificates_in(registries: &Path) -> anyhow::Result<Vec<PathBuf>> {
         return Ok(Vec::new());
     }
     let text = apimachinery::text::read_settings(std::fs::File::open(registries)?)?;
-    // The parser's message could quote a password.
-    let top = apimachinery::text::yaml_as_text(&text).ok().context("it is no YAML")?;
+    let top = apimachinery::text::yaml_as_text(&text)?;
 
     let configs = top["configs"].as_object().into_iter().flat_map(|configs| configs.values());
     let files = configs.flat_map(|config| ["ca_file", "cert_file", "key_file"].map(|key| config["tls"][key].as_str()));

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use apimachinery::text::{read_settings, yaml_as_text, yaml_fault};
+use apimachinery::text::{read_settings, yaml_as_text};
 use component_base::durable;
 use config::effective::EffectiveSettings;
 use config::invocation::ServiceInvocation;
@@ -159,8 +159,7 @@ fn registries(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<Option<Val
     let file = path_setting(node, "private-registry", USER_REGISTRIES);
     let mut all = Value::Null;
     if file.exists() {
-        all = yaml_as_text(&read(file)?)
-            .map_err(|error| anyhow::anyhow!("{}: {}", file.display(), yaml_fault(&error)))?;
+        all = yaml_as_text(&read(file)?).with_context(|| file.display().to_string())?;
     }
     json_patch::merge(&mut all, &description.registries);
     Ok(Some(all))

@@ -1,13 +1,23 @@
 //! Finds characters that look like a space, or like nothing, in the syntax of YAML. They come with text that is copied
 //! from web pages. A parser takes them for part of a word, and then blames another line or reads another structure.
 
+use serde_saphyr::granit_parser::{Event, Parser};
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}, column {column}: {name} (U+{code:04X}); delete it, or replace it with an ordinary space")]
+#[error("line {line}: {name} (U+{code:04X}); delete it, or replace it with an ordinary space")]
 pub struct InvisibleCharacter {
     line: usize,
-    column: usize,
     name: &'static str,
     code: u32,
+}
+
+impl InvisibleCharacter {
+    /// The first one in a text that begins in `line`, with the text before and after it.
+    fn first_in(text: &str, line: usize) -> Option<(&str, Self, &str)> {
+        let (character, name) = text.chars().find_map(|character| Some((character, name_of(character)?)))?;
+        let (before, after) = text.split_once(character)?;
+        Some((before, Self { line: line + before.matches('\n').count(), name, code: character.into() }, after))
+    }
 }
 
 fn name_of(character: char) -> Option<&'static str> {
@@ -21,47 +31,32 @@ fn name_of(character: char) -> Option<&'static str> {
 
 /// Adds to a complaint about a value that the value has such a character, if it has one. The value stays out of the text.
 pub fn naming_invisible(complaint: &str, value: &str) -> String {
-    match value.chars().find_map(|character| Some((name_of(character)?, u32::from(character)))) {
-        Some((name, code)) => format!("{complaint}; the value contains {name} (U+{code:04X})"),
+    match InvisibleCharacter::first_in(value, 1) {
+        Some((_, InvisibleCharacter { name, code, .. }, _)) => {
+            format!("{complaint}; the value contains {name} (U+{code:04X})")
+        }
         None => complaint.to_owned(),
     }
 }
 
-/// Fails if such a character indents a line, or follows a dash, a key or a comma of a list. Values and comments may
-/// contain them.
+/// Fails if the text has such a character and is no YAML, or if the parser has made a word of one that stands for an
+/// indentation, or for the space beside a colon or a dash. Values and comments may contain them.
 pub fn check_spaces(text: &str) -> Result<(), InvisibleCharacter> {
-    // The indentation of the line that began a block of text with `|` or `>`.
-    let mut block = None;
-    for (index, line) in text.lines().enumerate() {
-        let indentation = line.len() - line.trim_start_matches(' ').len();
-        if indentation == line.len() || block.is_some_and(|outer| indentation > outer) {
-            continue;
-        }
-        let code = line.split(" #").next().filter(|code| !code.starts_with('#')).unwrap_or_default();
-        let opens_block = code.trim_end_matches(|c| matches!(c, ' ' | '+' | '-' | '1'..='9')).ends_with(['|', '>']);
-        block = opens_block.then_some(indentation);
-        let first = code.chars().find_map(|character| Some((character, name_of(character)?)));
-        if let Some((character, name)) = first
-            && let Some((before, after)) = code.split_once(character)
-            && is_in_syntax(before, after)
+    let Some((_, first, _)) = InvisibleCharacter::first_in(text, 1) else { return Ok(()) };
+    for event in Parser::new_from_str(text) {
+        let Ok((event, span)) = event else { return Err(first) };
+        if let Event::Scalar { value, style, .. } = event
+            && style.is_plain()
+            && let Some((before, found, after)) = InvisibleCharacter::first_in(&value, span.start.line())
         {
-            let column = before.chars().count() + 1;
-            return Err(InvisibleCharacter { line: index + 1, column, name, code: character.into() });
+            let is_key =
+                span.end.byte_offset().and_then(|end| text.get(end..)).is_some_and(|rest| rest.starts_with(':'));
+            if matches!(before, "" | "-") || before.ends_with(':') || (is_key && after.is_empty()) {
+                return Err(found);
+            }
         }
     }
     Ok(())
-}
-
-fn is_in_syntax(before: &str, after: &str) -> bool {
-    let before = before.trim_start_matches([' ', '-']);
-    if ['"', '\''].iter().any(|quote| before.matches(*quote).count() % 2 == 1) {
-        return false;
-    }
-    let value = before.split_once(": ").map(|(_, value)| value.trim_start());
-    if before.starts_with(['[', '{']) || value.is_some_and(|value| value.starts_with(['[', '{'])) {
-        return before.trim_end().ends_with(['[', ']', '{', '}', ',', ':']);
-    }
-    value.map_or(before.is_empty() || before.ends_with(':') || after.starts_with(':'), str::is_empty)
 }
 
 #[cfg(test)]
@@ -70,20 +65,21 @@ mod tests {
 
     #[test]
     fn only_the_syntax_must_be_free_of_them() {
-        for (text, place) in [
-            ("a:_b\nc: d", Some((1, 3))),
-            ("a_: b", Some((1, 2))),
-            ("\"a\": _b", Some((1, 6))),
-            ("a:\r\n__- b", Some((2, 1))),
-            ("a:\n  -_b", Some((2, 4))),
-            ("a: [b,_c]", Some((1, 7))),
-            ("- {a: b, c:_d}", Some((1, 12))),
-            ("a: |-\n  _b\n\n  c:_d\ne:_f", Some((5, 3))),
+        for (text, line) in [
+            ("a:_b\nc: d", Some(1)),
+            ("a_: b", Some(1)),
+            ("\"a\": _b", Some(1)),
+            ("a:\r\n__- b", Some(2)),
+            ("a:\n__b: c", Some(2)),
+            ("a:\n  -_b", Some(2)),
+            ("a: [b,_c]", Some(1)),
+            ("- {a: b, c:_d}", Some(1)),
+            ("a: |-\n  _b\n\n  c:_d\ne:\n  f:_g", Some(6)),
             ("#_a:_\nb: c #_\nd: e_f\ng: '_'\nh: [\"i,_j\"]\nk:\n- l_m", None),
         ] {
             for character in ["\u{a0}", "\u{200b}", "\u{3000}"] {
                 let found = check_spaces(&text.replace('_', character)).err();
-                assert_eq!(found.map(|found| (found.line, found.column)), place, "{text}");
+                assert_eq!(found.map(|found| found.line), line, "{text}");
             }
         }
     }

@@ -5,11 +5,14 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
+use super::{SettingsError, check_spaces, yaml_fault};
+
 /// Every scalar of the result is a string or null.
-pub fn yaml_as_text(text: &str) -> Result<Value, serde_saphyr::Error> {
+pub fn yaml_as_text(text: &str) -> Result<Value, SettingsError> {
+    check_spaces(text)?;
     // Maps and lists must be known before values are read as text.
-    let shape: Value = serde_saphyr::from_str(text)?;
-    serde_saphyr::with_deserializer_from_str(text, |yaml| TextScalarSeed(&shape).deserialize(yaml))
+    let shape: Value = serde_saphyr::from_str(text).map_err(yaml_fault)?;
+    serde_saphyr::with_deserializer_from_str(text, |yaml| TextScalarSeed(&shape).deserialize(yaml)).map_err(yaml_fault)
 }
 
 struct TextScalarSeed<'a>(&'a Value);

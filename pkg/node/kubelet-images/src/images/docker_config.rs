@@ -32,7 +32,7 @@ pub type Entry = (String, Result<v1::AuthConfig, Error>);
 
 /// A `.dockercfg` has the entries at its top.
 pub fn parse(bytes: &[u8], is_dockercfg: bool) -> Result<Vec<Entry>, Error> {
-    let text = apimachinery::text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
+    let text = apimachinery::text::decode(bytes);
     let file: Value = serde_json::from_str(&text).map_err(|error| Error::Json(error.line(), error.column()))?;
     let auths = field(&file, "auths").or(is_dockercfg.then_some(&file)).and_then(Value::as_object);
     Ok(auths.ok_or(Error::NoAuths)?.iter().map(|(pattern, entry)| (pattern.clone(), login(entry))).collect())
