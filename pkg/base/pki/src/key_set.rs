@@ -270,11 +270,14 @@ impl KeySet {
         Ok(true)
     }
 
-    /// The shared files that can be read in a server's directory of keys, which may be damaged or missing.
-    pub fn files_in(dir: &Path) -> Vec<(String, String)> {
-        Self::names()
-            .filter_map(|name| std::fs::read_to_string(dir.join(&name)).ok().map(|text| (name, text)))
-            .collect()
+    /// The shared files in a server's directory of keys, which may be damaged or missing.
+    pub fn files_in(dir: &Path) -> Result<Vec<(String, String)>, Error> {
+        let mut found = Vec::new();
+        for name in Self::names() {
+            let bytes = crate::file::read_private(&dir.join(&name))?;
+            found.extend(bytes.map(|bytes| (name, String::from_utf8_lossy_owned(bytes))));
+        }
+        Ok(found)
     }
 
     pub fn prepare_authorities(&mut self) -> Result<(), Error> {

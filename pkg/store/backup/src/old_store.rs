@@ -37,7 +37,7 @@ pub fn open(directory: &Path) -> Result<Archive, Error> {
     let cluster = found.owner.cluster.ok_or_else(|| Error::NoOldStore(directory.clone()))?;
     let server = keys_of(&store, &found.owner).ok_or_else(|| Error::NoKeys(directory.clone()))?;
 
-    let mut files = pki::KeySet::files_in(&server.join("tls"));
+    let mut files = pki::KeySet::files_in(&server.join("tls"))?;
     let token = server.join(TOKEN);
     files.push((TOKEN.to_owned(), fs::read_to_string(&token).map_err(Error::io(&token))?));
 

@@ -81,7 +81,7 @@ pub fn restore(
     let server = data_dir.join("server");
     // Locks the old store until the end.
     let held = lock_for_move(&server)?;
-    if pki::KeySet::keep_revocations(&mut archive.files, &pki::KeySet::files_in(&server.join("tls")))? {
+    if pki::KeySet::keep_revocations(&mut archive.files, &pki::KeySet::files_in(&server.join("tls"))?)? {
         done("kept the later revocation of the administrator's kubeconfigs".to_owned());
     }
 
