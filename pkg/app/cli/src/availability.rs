@@ -2,7 +2,7 @@
 
 use admin_api::paths::SERVERS_PATH;
 use admin_api::servers::{ServerList, ServerMember};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use availability::{FailoverSettings, NodeFocus, StoreMember};
 use config::availability::AvailabilityOptions;
 use config::store::StoreOutputFormat;
@@ -23,8 +23,7 @@ impl OutagePredicted {
 pub fn run(options: &AvailabilityOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(async move {
         let servers: ServerList = admin::get(&options.admin, SERVERS_PATH).await?;
-        let failover = servers.failover.context("the server has an earlier version; upgrade it first")?;
-        let settings: FailoverSettings = apimachinery::json::from_value(&failover)?;
+        let settings: FailoverSettings = apimachinery::json::from_value(&servers.failover)?;
         let server = |ServerMember { name, voter, reachable, .. }| StoreMember { name, voter, reachable };
         let mut members: Vec<_> = servers.members.into_iter().map(server).collect();
         // A single server without a peer port has no name in the store.

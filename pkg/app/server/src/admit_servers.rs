@@ -185,11 +185,11 @@ impl ClusterAdminApi for JoinApi {
             leader: self.storage().leader(),
             answered_by: self.storage().node_id(),
             node_name: self.node_name.clone(),
-            failover: Some(json!(self.context.current_options().failover_settings())),
+            failover: json!(self.context.current_options().failover_settings()),
             warnings: store_report::problems(self.storage()),
             rehearsal: self.is_rehearsal,
-            service_manager: Some(self_report::service_manager()),
-            api_port: Some(self.context.options.api.https_listen_port),
+            service_manager: self_report::service_manager(),
+            api_port: self.context.options.api.https_listen_port,
             link_fault: None,
         };
         let own_address = *self.context.node_ips.borrow().primary();

@@ -95,9 +95,9 @@ fn rejoin_command(name: &str, group: &ServerList) -> String {
     let others = group.members.iter().filter(|member| member.name != name && member.voter && member.reachable);
     let address =
         others.max_by_key(|member| member.leader).and_then(|member| member.address.parse::<SocketAddr>().ok());
-    match address.zip(group.api_port) {
-        Some((address, port)) => {
-            format!("coracle machine rejoin --server https://{}", SocketAddr::new(address.ip(), port))
+    match address {
+        Some(address) => {
+            format!("coracle machine rejoin --server https://{}", SocketAddr::new(address.ip(), group.api_port))
         }
         None => "coracle machine rejoin".to_owned(),
     }

@@ -14,18 +14,16 @@ pub struct ServerList {
     pub answered_by: u64,
     /// The name of its node.
     pub node_name: String,
-    /// Its `availability::Settings`. Earlier versions send neither this nor the name.
-    pub failover: Option<serde_json::Value>,
+    /// Its `availability::FailoverSettings`.
+    pub failover: serde_json::Value,
     pub warnings: Vec<String>,
     /// The server runs on the data of a rehearsal.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rehearsal: bool,
     /// What starts the server that responds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_manager: Option<ServiceManager>,
+    pub service_manager: ServiceManager,
     /// The port of its API. Servers usually share it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub api_port: Option<u16>,
+    pub api_port: u16,
     /// It looks for one only while it reaches no other server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link_fault: Option<LinkFault>,

@@ -1,6 +1,6 @@
 //! The commands that control Coracle's service on a machine.
 //!
-//! Remedies are written for systemd, as those of earlier versions are. [`ServiceManager::fit`] rewrites them for other machines.
+//! Remedies are written for systemd. [`ServiceManager::fit`] rewrites them for other machines.
 
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct SnapshotList<S = Value> {
     pub node: String,
-    /// The cluster's ID. Earlier versions do not send it.
+    /// The cluster's ID; `None` while the server joins.
     pub cluster: Option<u64>,
     #[serde(rename = "folder")]
     pub directory: PathBuf,

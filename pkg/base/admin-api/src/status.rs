@@ -130,7 +130,7 @@ impl ServerStatus {
             name: text(&member.name).unwrap_or_else(|| UNNAMED.to_owned()),
             address: text(&member.address).unwrap_or_else(|| "-".to_owned()),
             role: role_of(member),
-            version: own.and_then(|own| text(own.version.as_ref()?)),
+            version: own.and_then(|own| text(&own.version)),
             lag: newest.zip(own).map(|(newest, own)| newest - own.applied),
             ready: fault.is_none(),
             state: fault.unwrap_or_else(|| "ready".to_owned()),
@@ -308,7 +308,7 @@ mod tests {
         ClusterStatus::new(&ServerList::deserialize(group).unwrap(), &StoreReport::deserialize(store).unwrap(), ready)
     }
 
-    /// Healthy servers as an earlier version describes them.
+    /// What one of these servers says about them while all are healthy.
     fn answers(names: &[&str]) -> (Value, Value) {
         let member = |name: &&str| {
             let id = name.as_bytes()[0];

@@ -49,7 +49,7 @@ pub struct StoreStatistics {
     pub problem: Option<String>,
     pub disk_problem: Option<String>,
     pub unready: Option<String>,
-    pub version: Option<String>,
+    pub version: String,
     pub warnings: Vec<String>,
 }
 

@@ -9,15 +9,14 @@ use crate::snapshots::{BackupCheck, DeletedSnapshots, PruneRequest, SaveEvent, S
 use crate::status::{BackupStatus, ClusterStatus};
 use crate::store::{StoreMember, StoreReport};
 
-/// `released` is what version 0.2.0 sends and reads, and `added` has the fields that came later. Returns the first as we read it.
+/// `released` is what version 0.6.0 sends and reads. Returns it as we read it.
 #[track_caller]
-fn pin<T: Serialize + DeserializeOwned>(released: Value, added: Value) -> T {
-    let mut current = released.clone();
-    current.as_object_mut().unwrap().extend(added.as_object().cloned().unwrap());
-    let mut future = current.clone();
+fn pin<T: Serialize + DeserializeOwned>(released: Value) -> T {
+    let mut future = released.clone();
     future["unknown"] = json!(1);
-    assert_eq!(json!(T::deserialize(future).unwrap()), current);
-    T::deserialize(released).unwrap()
+    let read = T::deserialize(future).unwrap();
+    assert_eq!(json!(read), released);
+    read
 }
 
 #[test]
@@ -26,12 +25,11 @@ fn servers_store_and_status() {
         "id": u64::MAX, "name": "a", "address": "192.0.2.1:2380", "voter": true, "nonVoting": false, "leader": true,
         "reachable": true, "silentMillis": null, "matched": 20,
     });
-    let servers: ServerList = pin(
-        json!({ "members": [member], "leader": u64::MAX, "answeredBy": u64::MAX, "warnings": ["w"] }),
-        json!({ "nodeName": "a", "failover": { "nodeGraceSeconds": 40 } }),
-    );
-    assert!(servers.failover.is_none());
-    pin::<ChangedServer>(json!({ "name": "a" }), json!({}));
+    let servers: ServerList = pin(json!({
+        "members": [member], "leader": u64::MAX, "answeredBy": u64::MAX, "warnings": ["w"], "nodeName": "a",
+        "failover": { "nodeGraceSeconds": 40 }, "serviceManager": "systemd", "apiPort": 6443,
+    }));
+    pin::<ChangedServer>(json!({ "name": "a" }));
 
     let member = json!({
         "name": "a", "leader": true, "reachable": true, "applied": 20, "revision": 9, "keys": 1, "bytes": 2,
@@ -39,7 +37,7 @@ fn servers_store_and_status() {
         "quotaBytes": 10, "full": false, "digest": "0123", "problem": null, "diskProblem": null, "unready": null,
         "version": "v1", "warnings": ["x"],
     });
-    let store = pin(json!({ "revision": 9, "differing": ["b"], "unclear": false, "members": [member] }), json!({}));
+    let store = pin(json!({ "revision": 9, "differing": ["b"], "unclear": false, "members": [member] }));
 
     let server = json!({
         "name": "a", "address": "192.0.2.1:2380", "role": "leader", "version": "v1", "lag": 0, "ready": true,
@@ -62,16 +60,13 @@ fn a_silent_or_unreadable_member_has_no_statistics() {
 
 #[test]
 fn snapshots() {
-    let list = json!({ "node": "n", "folder": "/f", "snapshots": [{ "name": "x-n-1", "cluster": u64::MAX }] });
-    assert!(pin::<SnapshotList>(list, json!({ "cluster": u64::MAX })).cluster.is_none());
-    pin::<SaveRequest>(json!({ "name": "x" }), json!({}));
-    pin::<SaveEvent>(json!({ "progress": { "objects": 3, "written": 2, "checked": 1 } }), json!({}));
+    let snapshot = json!({ "name": "x-n-1", "cluster": u64::MAX });
+    pin::<SnapshotList>(json!({ "node": "n", "cluster": u64::MAX, "folder": "/f", "snapshots": [snapshot] }));
+    pin::<SaveRequest>(json!({ "name": "x" }));
+    pin::<SaveEvent>(json!({ "progress": { "objects": 3, "written": 2, "checked": 1 } }));
     let saved = json!({ "node": "n", "folder": "/f", "snapshots": [{}], "uploaded": "s3://b/x", "warning": null });
-    pin::<SaveEvent>(saved, json!({}));
-    pin::<PruneRequest>(json!({ "name": "x", "retention": 2 }), json!({}));
-    pin::<DeletedSnapshots>(json!({ "deleted": ["x-n-1"] }), json!({}));
-    pin::<BackupCheck>(
-        json!({}),
-        json!({ "checkedAt": "now", "location": "s3://b", "problems": ["p"], "restoresTo": null }),
-    );
+    pin::<SaveEvent>(saved);
+    pin::<PruneRequest>(json!({ "name": "x", "retention": 2 }));
+    pin::<DeletedSnapshots>(json!({ "deleted": ["x-n-1"] }));
+    pin::<BackupCheck>(json!({ "checkedAt": "now", "location": "s3://b", "problems": ["p"], "restoresTo": null }));
 }

@@ -165,7 +165,7 @@ impl<T: Cached> Informer<T> {
         self.shared.core.synced()
     }
 
-    /// The same for kinds that older servers lack: also returns when the server does not know the kind. The store is then
+    /// The same for kinds that a server may lack: also returns when the server does not know the kind. The store is then
     /// empty, and fills if the kind appears.
     pub fn synced_if_served(&self) -> BoxFuture<'_, ()> {
         self.shared.core.synced_if_served()

@@ -93,7 +93,7 @@ pub enum NodeVerdict {
 }
 
 impl NodeVerdict {
-    /// A server has no say about itself. One that checks nobody, as those of earlier versions, speaks for the node.
+    /// A server has no say about itself. One that checks nobody speaks for the node.
     pub fn on(node: &str, servers: &[impl Borrow<Node>]) -> Self {
         let others = || servers.iter().map(Borrow::borrow).filter(|it| it.metadata.name.as_deref() != Some(node));
         let reports = others().filter(|server| reported_by(server).any(|name| name == node)).count();

@@ -244,7 +244,7 @@ impl TunnelHub {
             })
         };
 
-        // A server that is down, or of version 0.3.0, has no tunnels.
+        // A server that is down has no tunnels.
         let answers = join_all(self.others().into_iter().map(ask)).await;
         answers.into_iter().filter_map(|answer| answer.ok()?.ok()).flatten().collect()
     }

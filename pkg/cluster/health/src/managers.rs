@@ -15,7 +15,7 @@ const WITH_OPENRC: [&str; 4] = ["Alpine", "postmarketOS", "Gentoo", "Artix"];
 pub type OperatingSystems = HashMap<String, String>;
 
 pub fn fit_remedies(problems: &mut [Problem], servers: &ServerList, systems: &OperatingSystems) {
-    let own = servers.service_manager.unwrap_or_default();
+    let own = servers.service_manager;
     let own_system = systems.get(&servers.node_name);
     for problem in problems {
         let other_system = systems.get(&problem.subject).filter(|system| Some(*system) != own_system);
@@ -47,7 +47,7 @@ mod tests {
             ("alpine", ServiceManager::OpenRc, "", "Run `rc-service"),
         ] {
             let servers =
-                ServerList { node_name: server.to_owned(), service_manager: Some(manager), ..ServerList::default() };
+                ServerList { node_name: server.to_owned(), service_manager: manager, ..ServerList::default() };
             let mut problems = [Problem::new("", "", subject, String::new(), "Run `systemctl restart coracle`.")];
             fit_remedies(&mut problems, &servers, &systems);
             assert!(problems[0].remedy.starts_with(expected), "{subject}, seen by {server}: {problems:?}");

@@ -9,7 +9,6 @@
 //! leader that has a successor. Here each reply belongs to one question.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,15 +16,12 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
-use openraft::raft::AppendEntriesRequest;
 use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 use crate::core::MemberCore;
 use crate::errors::{ProposeError, not_sent};
-use crate::peer::{PeerLink, wire};
-use crate::types::TypeConfig;
+use crate::peer::PeerLink;
 
 /// The members of the last quorum are asked first, and the others only after this time.
 const HEAD_START: Duration = Duration::from_millis(2);
@@ -109,36 +105,8 @@ impl MemberCore {
 
     /// Asks a member for its term.
     async fn term_of(self: Arc<Self>, link: Arc<PeerLink>) -> Result<u64, ProposeError> {
-        let call = async {
-            match link.term(link.client().await?).await {
-                Ok(term) => Ok(Some(term)),
-                Err(status) if status.code() == Code::Unimplemented => self.term_by_heartbeat(&link).await,
-                Err(status) => Err(link.failed(&status)),
-            }
-        };
-        match timeout(self.timeouts.limits.election_timeout_max, call).await {
-            Ok(Ok(Some(term))) => Ok(term),
-            Ok(Err(error)) => Err(not_sent(error)),
-            _ => Err(unconfirmed()),
-        }
-    }
-
-    /// Sends a heartbeat to a member of an earlier version. Returns its term if the member accepts it.
-    pub(crate) async fn term_by_heartbeat(&self, link: &Arc<PeerLink>) -> io::Result<Option<u64>> {
-        let vote = self.vote();
-        if !vote.committed || vote.leader_id.voted_for != self.identity.id() {
-            return Ok(None);
-        }
-        let heartbeat =
-            AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        let request = link.request(futures::stream::iter([wire::append_request(&heartbeat)]));
-        let failed = |status| link.failed(&status);
-        let mut replies = link.client().await?.append(request).await.map_err(failed)?.into_inner();
-        let reply = replies.message().await.map_err(failed)?;
-        // A stream that is dropped before its end costs the peer a reset.
-        replies.message().await.map_err(failed)?;
-        let is_accepted = matches!(reply.map(wire::read_append_reply), Some(Ok(Ok(_))));
-        Ok(is_accepted.then_some(vote.leader_id.term))
+        let call = async { link.term(link.client().await?).await.map_err(|status| link.failed(&status)) };
+        timeout(self.timeouts.limits.election_timeout_max, call).await.map_err(|_| unconfirmed())?.map_err(not_sent)
     }
 }
 

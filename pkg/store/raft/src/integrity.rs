@@ -104,7 +104,7 @@ impl MemberCore {
             problem: self.integrity_state.known().problem(),
             disk_problem: self.log.problem().or_else(|| self.machine.problem()).or_else(|| self.hanging_sync()),
             unready: self.unready.lock().clone(),
-            version: Some(self.version.clone()),
+            version: self.version.clone(),
             warnings: self.unannounced_move().into_iter().chain(self.warnings.lock().clone()).collect(),
             behind: false,
         }

@@ -73,7 +73,7 @@ pub struct StateReport {
     pub quota_bytes: u64,
     /// The memory of some member sets that limit.
     pub is_limited_by_memory: bool,
-    /// How large a state fits into this member's memory; 0 if it does not say.
+    /// How large a state fits into this member's memory; 0 if it has no limit.
     pub capacity_bytes: u64,
     /// The limit was reached.
     pub quota_alarm: bool,
@@ -85,8 +85,8 @@ pub struct StateReport {
     pub disk_problem: Option<String>,
     /// Why its server does not serve clients, as the predicate of a sentence.
     pub unready: Option<String>,
-    /// Its program's version. Earlier versions report neither this nor the two fields before.
-    pub version: Option<String>,
+    /// Its program's version.
+    pub version: String,
     /// Problems of its server that do not affect clients, such as a failed backup.
     pub warnings: Vec<String>,
     /// It has applied all entries that the asker had, but is at an older revision.

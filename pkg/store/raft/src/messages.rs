@@ -14,8 +14,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Why a member gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    #[error("it runs an earlier version of Coracle; upgrade all servers first")]
-    Earlier,
     #[error("it is starting")]
     Starting,
     #[error("it does not answer ({0})")]
@@ -41,10 +39,7 @@ impl MemberCore {
         let asking = async {
             let mut client = link.client().await.map_err(|error| unreachable(&error))?;
             let reply = client.ask(link.request(proto::Message { body })).await;
-            reply.map(|reply| reply.into_inner().body).map_err(|status| match status.code() {
-                tonic::Code::Unimplemented => AskError::Earlier,
-                _ => unreachable(&status.message()),
-            })
+            reply.map(|reply| reply.into_inner().body).map_err(|status| unreachable(&status.message()))
         };
         tokio::time::timeout(ANSWER_TIMEOUT, asking).await.map_err(|error| unreachable(&error))?
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use component_base::release::TooOld;
 use component_base::task::{spawn, spawn_blocking};
 use futures::future::BoxFuture;
 use mvcc::{Store, Transaction, TransactionOutcome};
@@ -357,6 +358,14 @@ impl Node {
         message: bytes::Bytes,
     ) -> BoxFuture<'_, Result<bytes::Bytes, crate::messages::AskError>> {
         Box::pin(self.core.ask(member, message))
+    }
+
+    /// Checks the release of the server that listens at `address`, before it becomes a member.
+    pub fn check_release_at<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<(), TooOld>> {
+        Box::pin(async move {
+            let Some(links) = &self.core.links else { return Ok(()) };
+            links.check_release_at(address).await
+        })
     }
 
     /// Counters and sizes.

@@ -2,7 +2,7 @@
 //!
 //! Followers that shun their leader ask for an election, and give their votes although they hear it. So a quorum with
 //! good links replaces a leader with a bad one, without a message over that link. A minority changes nothing, because
-//! it fails at the pre-votes; members of earlier versions shun nobody. Only progress depends on all this.
+//! it fails at the pre-votes. Only progress depends on all this.
 
 use std::collections::BTreeSet;
 

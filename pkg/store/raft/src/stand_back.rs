@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::version::git_version;
 use futures::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
@@ -87,7 +88,7 @@ impl MemberCore {
     async fn send_notice(&self, link: &PeerLink, newer_server: &str, leads_in: Option<u64>) -> io::Result<()> {
         let client = link.bulk_client().await?;
         let mut request = wire::compare_request(&self.timeline.position()?);
-        let Some(reply) = link.ask_to_compare(client.clone(), request.clone()).await? else { return Ok(()) };
+        let reply = link.ask_to_compare(client.clone(), request.clone()).await?;
 
         let own_entry = wire::read_position(reply.position).last.filter(|last| Some(last.term()) == leads_in);
         request.has_followed = !reply.diverged && own_entry.map_or(Ok(false), |last| self.timeline.has_entry(last))?;
@@ -116,7 +117,7 @@ impl MemberCore {
             (None, None) => {}
         }
         let position = Some(wire::position(&self.timeline.position()?));
-        Ok(proto::CompareReply { position, diverged: difference.is_diverged, wants_report })
+        Ok(proto::CompareReply { position, diverged: difference.is_diverged, wants_report, version: git_version() })
     }
 
     /// The members that stand back, as long as they are members.

@@ -86,6 +86,11 @@ impl Storage {
         self.node().ask(member, message).await
     }
 
+    /// Checks the release of the server that listens at `address`, before it becomes a member.
+    pub async fn check_release_at(&self, address: &str) -> Result<(), component_base::release::TooOld> {
+        self.node().check_release_at(address).await
+    }
+
     /// Removes replaced and deleted versions of objects from this server's files.
     pub async fn erase_history(&self) -> Result<(), raft::EraseError> {
         self.node().erase_history().await

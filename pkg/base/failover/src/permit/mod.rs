@@ -33,7 +33,6 @@ pub fn reset_refusal(namespace: &Namespace) -> Option<PermitRefusal> {
         Some(value) => value == "true",
         None => FailoverMode::first_of([&namespace.metadata]).is_ok_and(|mode| mode != FailoverMode::None),
     };
-    // Earlier versions could not read a record with a new kind of refusal.
     let reason = || format!("its namespace may not reset machines; annotate the namespace with {ALLOW_RESET}=true");
     (!is_allowed).then(|| PermitRefusal::NoWatchdog(reason()))
 }

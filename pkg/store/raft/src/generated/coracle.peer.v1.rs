@@ -34,6 +34,9 @@ pub struct CompareRequest {
     /// The called member has followed the caller on its older timeline, and has to stand back too.
     #[prost(bool, tag = "4")]
     pub has_followed: bool,
+    /// The caller's version, such as v1.37.0+coracle0.7.0. Release 0.6 leaves it out.
+    #[prost(string, tag = "5")]
+    pub version: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompareReply {
@@ -45,6 +48,9 @@ pub struct CompareReply {
     /// It leads, or is the only voter, and lacks an entry of the caller.
     #[prost(bool, tag = "3")]
     pub wants_report: bool,
+    /// The called member's version, as in the request.
+    #[prost(string, tag = "4")]
+    pub version: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LocateRequest {
@@ -206,12 +212,12 @@ pub struct SnapshotEnd {
     /// CRC-32 over the checksums of all chunks, each as four bytes, little-endian.
     #[prost(uint32, tag = "3")]
     pub checksum: u32,
-    /// The digest of the state. Empty in early versions, as the next one.
+    /// The digest of the state.
     #[prost(bytes = "bytes", tag = "4")]
     pub digest: ::prost::bytes::Bytes,
     /// CRC-32 of `revision` (eight bytes, little-endian) and `meta` in the header.
-    #[prost(uint32, optional, tag = "5")]
-    pub header_checksum: ::core::option::Option<u32>,
+    #[prost(uint32, tag = "5")]
+    pub header_checksum: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotReply {
@@ -230,17 +236,7 @@ pub struct Refusal {
 }
 /// Nested message and enum types in `Refusal`.
 pub mod refusal {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
     #[repr(i32)]
     pub enum Kind {
         Unspecified = 0,
@@ -292,11 +288,6 @@ pub mod refusal {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ProposeRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub transaction: ::prost::bytes::Bytes,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeReply {
     #[prost(uint64, tag = "1")]
     pub index: u64,
@@ -319,9 +310,9 @@ pub struct TermReply {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {
-    /// The sender's term after its reads began. Absent in earlier versions.
-    #[prost(uint64, optional, tag = "1")]
-    pub term: ::core::option::Option<u64>,
+    /// The sender's term after its reads began.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexReply {
@@ -353,7 +344,7 @@ pub struct Addition {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub address: ::prost::alloc::string::String,
-    /// It never gets a vote. Earlier versions ignore this, and promote the member.
+    /// It never gets a vote.
     #[prost(bool, tag = "4")]
     pub non_voting: bool,
 }
@@ -411,13 +402,13 @@ pub struct StateReply {
     /// Why its server does not serve clients.
     #[prost(string, optional, tag = "17")]
     pub unready: ::core::option::Option<::prost::alloc::string::String>,
-    /// Absent in earlier versions, as are the two fields before.
-    #[prost(string, optional, tag = "18")]
-    pub version: ::core::option::Option<::prost::alloc::string::String>,
+    /// Its program's version.
+    #[prost(string, tag = "18")]
+    pub version: ::prost::alloc::string::String,
     /// Problems of its server that do not affect clients, such as a failed backup.
     #[prost(string, repeated, tag = "19")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// How large a state fits into its memory. Versions up to 0.5.0 leave out this field and the next.
+    /// How large a state fits into its memory.
     #[prost(uint64, tag = "20")]
     pub capacity_bytes: u64,
     /// The memory of some member sets the quota.
@@ -450,9 +441,9 @@ pub struct Member {
     pub silent_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "7")]
     pub matched: ::core::option::Option<u64>,
-    /// Up to this silence the member counts as reachable; absent in earlier versions.
-    #[prost(uint64, optional, tag = "8")]
-    pub silent_max_ms: ::core::option::Option<u64>,
+    /// Up to this silence the member counts as reachable.
+    #[prost(uint64, tag = "8")]
+    pub silent_max_ms: u64,
     #[prost(bool, tag = "9")]
     pub non_voting: bool,
 }
@@ -464,10 +455,10 @@ pub mod peer_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -487,22 +478,16 @@ pub mod peer_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> PeerClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> PeerClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PeerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -541,25 +526,15 @@ pub mod peer_client {
         pub async fn append(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::AppendRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::AppendReply>>,
-            tonic::Status,
-        > {
+        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::AppendReply>>, tonic::Status> {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Append",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Append");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Append"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Append"));
             self.inner.streaming(req, path, codec).await
         }
         /// A request for a vote, or the question whether one would be given.
@@ -570,15 +545,9 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Vote",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Vote");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Vote"));
             self.inner.unary(req, path, codec).await
@@ -591,43 +560,26 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/TransferLeadership",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/TransferLeadership");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "TransferLeadership"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "TransferLeadership"));
             self.inner.unary(req, path, codec).await
         }
         /// How much of a snapshot is here, to go on from there after a broken connection.
         pub async fn snapshot_progress(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotProgressRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SnapshotProgressReply>,
-            tonic::Status,
-        > {
+        ) -> std::result::Result<tonic::Response<super::SnapshotProgressReply>, tonic::Status> {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/SnapshotProgress",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/SnapshotProgress");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "SnapshotProgress"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "SnapshotProgress"));
             self.inner.unary(req, path, codec).await
         }
         /// The state, in chunks. Answered when it is installed.
@@ -638,164 +590,72 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Snapshot",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Snapshot");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Snapshot"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Snapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// A write for the leader.
-        pub async fn propose(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ProposeRequest>,
-        ) -> std::result::Result<tonic::Response<super::ProposeReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Propose",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Propose"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Several independent writes for the leader, answered in their order. Earlier versions only know Propose.
+        /// Several independent writes for the leader, answered in their order.
         pub async fn propose_many(
             &mut self,
             request: impl tonic::IntoRequest<super::ProposeManyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ProposeReply>>,
-            tonic::Status,
-        > {
+        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::ProposeReply>>, tonic::Status> {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/ProposeMany",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/ProposeMany");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeMany"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeMany"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// The same for one batch after another. Earlier versions do not know it.
+        /// The same for one batch after another.
         pub async fn propose_batches(
             &mut self,
-            request: impl tonic::IntoStreamingRequest<
-                Message = super::ProposeManyRequest,
-            >,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ProposeReply>>,
-            tonic::Status,
-        > {
+            request: impl tonic::IntoStreamingRequest<Message = super::ProposeManyRequest>,
+        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::ProposeReply>>, tonic::Status> {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/ProposeBatches",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/ProposeBatches");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeBatches"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeBatches"));
             self.inner.streaming(req, path, codec).await
         }
-        /// The index that a read has to wait for.
-        pub async fn read_index(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReadIndexRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadIndexReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/ReadIndex",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ReadIndex"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The same for one read after another. Earlier versions only know ReadIndex.
+        /// The index that a read has to wait for, for one read after another.
         pub async fn read_indexes(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ReadIndexRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ReadIndexReply>>,
-            tonic::Status,
-        > {
+        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::ReadIndexReply>>, tonic::Status>
+        {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/ReadIndexes",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/ReadIndexes");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ReadIndexes"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "ReadIndexes"));
             self.inner.streaming(req, path, codec).await
         }
-        /// The member's term, once for each request. By it a leader learns that it has no successor. Earlier versions do not know it.
+        /// The member's term, once for each request. By it a leader learns that it has no successor.
         pub async fn terms(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::TermRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::TermReply>>,
-            tonic::Status,
-        > {
+        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::TermReply>>, tonic::Status> {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Terms",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Terms");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Terms"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Terms"));
             self.inner.streaming(req, path, codec).await
         }
         /// A change of members for the leader.
@@ -806,18 +666,11 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Change",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Change");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Change"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Change"));
             self.inner.unary(req, path, codec).await
         }
         /// A member's state in figures, to compare it with the asker's.
@@ -828,18 +681,11 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/State",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/State");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "State"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "State"));
             self.inner.unary(req, path, codec).await
         }
         /// The members as the leader sees them.
@@ -850,21 +696,14 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Members",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Members");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Members"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Members"));
             self.inner.unary(req, path, codec).await
         }
-        /// A message for the program around the store, and its answer. Earlier versions do not know it.
+        /// A message for the program around the store, and its answer.
         pub async fn ask(
             &mut self,
             request: impl tonic::IntoRequest<super::Message>,
@@ -872,18 +711,14 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Ask");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Ask"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks who listens at an address, whatever x-coracle-to says. Earlier versions do not know it.
+        /// Asks who listens at an address, whatever x-coracle-to says.
         pub async fn locate(
             &mut self,
             request: impl tonic::IntoRequest<super::LocateRequest>,
@@ -891,21 +726,14 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Locate",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Locate");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Locate"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Locate"));
             self.inner.unary(req, path, codec).await
         }
-        /// Compares the timelines of two members, before any other call on a new connection or in a new term. Earlier versions do not know it.
+        /// Compares the timelines of two members, before any other call on a new connection or in a new term.
         pub async fn compare(
             &mut self,
             request: impl tonic::IntoRequest<super::CompareRequest>,
@@ -913,18 +741,11 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/coracle.peer.v1.Peer/Compare",
-            );
+            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Compare");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Compare"));
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Compare"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -937,16 +758,14 @@ pub mod peer_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
     #[async_trait]
     pub trait Peer: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Append method.
-        type AppendStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::AppendReply, tonic::Status>,
-            >
+        type AppendStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::AppendReply, tonic::Status>>
             + std::marker::Send
             + 'static;
         /// Entries and heartbeats of a leader, several under way; answers come in the order of requests.
@@ -968,74 +787,44 @@ pub mod peer_server {
         async fn snapshot_progress(
             &self,
             request: tonic::Request<super::SnapshotProgressRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SnapshotProgressReply>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::SnapshotProgressReply>, tonic::Status>;
         /// The state, in chunks. Answered when it is installed.
         async fn snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotChunk>>,
         ) -> std::result::Result<tonic::Response<super::SnapshotReply>, tonic::Status>;
-        /// A write for the leader.
-        async fn propose(
-            &self,
-            request: tonic::Request<super::ProposeRequest>,
-        ) -> std::result::Result<tonic::Response<super::ProposeReply>, tonic::Status>;
         /// Server streaming response type for the ProposeMany method.
-        type ProposeManyStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ProposeReply, tonic::Status>,
-            >
+        type ProposeManyStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::ProposeReply, tonic::Status>>
             + std::marker::Send
             + 'static;
-        /// Several independent writes for the leader, answered in their order. Earlier versions only know Propose.
+        /// Several independent writes for the leader, answered in their order.
         async fn propose_many(
             &self,
             request: tonic::Request<super::ProposeManyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::ProposeManyStream>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<Self::ProposeManyStream>, tonic::Status>;
         /// Server streaming response type for the ProposeBatches method.
-        type ProposeBatchesStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ProposeReply, tonic::Status>,
-            >
+        type ProposeBatchesStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::ProposeReply, tonic::Status>>
             + std::marker::Send
             + 'static;
-        /// The same for one batch after another. Earlier versions do not know it.
+        /// The same for one batch after another.
         async fn propose_batches(
             &self,
             request: tonic::Request<tonic::Streaming<super::ProposeManyRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<Self::ProposeBatchesStream>,
-            tonic::Status,
-        >;
-        /// The index that a read has to wait for.
-        async fn read_index(
-            &self,
-            request: tonic::Request<super::ReadIndexRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadIndexReply>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::ProposeBatchesStream>, tonic::Status>;
         /// Server streaming response type for the ReadIndexes method.
-        type ReadIndexesStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ReadIndexReply, tonic::Status>,
-            >
+        type ReadIndexesStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::ReadIndexReply, tonic::Status>>
             + std::marker::Send
             + 'static;
-        /// The same for one read after another. Earlier versions only know ReadIndex.
+        /// The index that a read has to wait for, for one read after another.
         async fn read_indexes(
             &self,
             request: tonic::Request<tonic::Streaming<super::ReadIndexRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<Self::ReadIndexesStream>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<Self::ReadIndexesStream>, tonic::Status>;
         /// Server streaming response type for the Terms method.
-        type TermsStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::TermReply, tonic::Status>,
-            >
+        type TermsStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::TermReply, tonic::Status>>
             + std::marker::Send
             + 'static;
-        /// The member's term, once for each request. By it a leader learns that it has no successor. Earlier versions do not know it.
+        /// The member's term, once for each request. By it a leader learns that it has no successor.
         async fn terms(
             &self,
             request: tonic::Request<tonic::Streaming<super::TermRequest>>,
@@ -1055,17 +844,17 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::MembersRequest>,
         ) -> std::result::Result<tonic::Response<super::MembersReply>, tonic::Status>;
-        /// A message for the program around the store, and its answer. Earlier versions do not know it.
+        /// A message for the program around the store, and its answer.
         async fn ask(
             &self,
             request: tonic::Request<super::Message>,
         ) -> std::result::Result<tonic::Response<super::Message>, tonic::Status>;
-        /// Asks who listens at an address, whatever x-coracle-to says. Earlier versions do not know it.
+        /// Asks who listens at an address, whatever x-coracle-to says.
         async fn locate(
             &self,
             request: tonic::Request<super::LocateRequest>,
         ) -> std::result::Result<tonic::Response<super::LocateReply>, tonic::Status>;
-        /// Compares the timelines of two members, before any other call on a new connection or in a new term. Earlier versions do not know it.
+        /// Compares the timelines of two members, before any other call on a new connection or in a new term.
         async fn compare(
             &self,
             request: tonic::Request<super::CompareRequest>,
@@ -1092,10 +881,7 @@ pub mod peer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1139,10 +925,7 @@ pub mod peer_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -1150,24 +933,16 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Append" => {
                     #[allow(non_camel_case_types)]
                     struct AppendSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::AppendRequest>
-                    for AppendSvc<T> {
+                    impl<T: Peer> tonic::server::StreamingService<super::AppendRequest> for AppendSvc<T> {
                         type Response = super::AppendReply;
                         type ResponseStream = T::AppendStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::AppendRequest>,
-                            >,
+                            request: tonic::Request<tonic::Streaming<super::AppendRequest>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::append(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::append(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1180,14 +955,8 @@ pub mod peer_server {
                         let method = AppendSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -1196,21 +965,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Vote" => {
                     #[allow(non_camel_case_types)]
                     struct VoteSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::VoteRequest>
-                    for VoteSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::VoteRequest> for VoteSvc<T> {
                         type Response = super::VoteReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::VoteRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::VoteRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::vote(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::vote(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1223,14 +983,8 @@ pub mod peer_server {
                         let method = VoteSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1239,21 +993,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/TransferLeadership" => {
                     #[allow(non_camel_case_types)]
                     struct TransferLeadershipSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::TransferRequest>
-                    for TransferLeadershipSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::TransferRequest> for TransferLeadershipSvc<T> {
                         type Response = super::TransferReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::TransferRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::TransferRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::transfer_leadership(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::transfer_leadership(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1266,14 +1011,8 @@ pub mod peer_server {
                         let method = TransferLeadershipSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1282,23 +1021,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/SnapshotProgress" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotProgressSvc<T: Peer>(pub Arc<T>);
-                    impl<
-                        T: Peer,
-                    > tonic::server::UnaryService<super::SnapshotProgressRequest>
-                    for SnapshotProgressSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::SnapshotProgressRequest> for SnapshotProgressSvc<T> {
                         type Response = super::SnapshotProgressReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SnapshotProgressRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::SnapshotProgressRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::snapshot_progress(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::snapshot_progress(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1311,14 +1039,8 @@ pub mod peer_server {
                         let method = SnapshotProgressSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1327,25 +1049,15 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Snapshot" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotSvc<T: Peer>(pub Arc<T>);
-                    impl<
-                        T: Peer,
-                    > tonic::server::ClientStreamingService<super::SnapshotChunk>
-                    for SnapshotSvc<T> {
+                    impl<T: Peer> tonic::server::ClientStreamingService<super::SnapshotChunk> for SnapshotSvc<T> {
                         type Response = super::SnapshotReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::SnapshotChunk>,
-                            >,
+                            request: tonic::Request<tonic::Streaming<super::SnapshotChunk>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::snapshot(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::snapshot(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1358,58 +1070,9 @@ pub mod peer_server {
                         let method = SnapshotSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/coracle.peer.v1.Peer/Propose" => {
-                    #[allow(non_camel_case_types)]
-                    struct ProposeSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ProposeRequest>
-                    for ProposeSvc<T> {
-                        type Response = super::ProposeReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ProposeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::propose(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ProposeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1417,24 +1080,13 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/ProposeMany" => {
                     #[allow(non_camel_case_types)]
                     struct ProposeManySvc<T: Peer>(pub Arc<T>);
-                    impl<
-                        T: Peer,
-                    > tonic::server::ServerStreamingService<super::ProposeManyRequest>
-                    for ProposeManySvc<T> {
+                    impl<T: Peer> tonic::server::ServerStreamingService<super::ProposeManyRequest> for ProposeManySvc<T> {
                         type Response = super::ProposeReply;
                         type ResponseStream = T::ProposeManyStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ProposeManyRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::ProposeManyRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::propose_many(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::propose_many(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1447,14 +1099,8 @@ pub mod peer_server {
                         let method = ProposeManySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
@@ -1463,26 +1109,16 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/ProposeBatches" => {
                     #[allow(non_camel_case_types)]
                     struct ProposeBatchesSvc<T: Peer>(pub Arc<T>);
-                    impl<
-                        T: Peer,
-                    > tonic::server::StreamingService<super::ProposeManyRequest>
-                    for ProposeBatchesSvc<T> {
+                    impl<T: Peer> tonic::server::StreamingService<super::ProposeManyRequest> for ProposeBatchesSvc<T> {
                         type Response = super::ProposeReply;
                         type ResponseStream = T::ProposeBatchesStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ProposeManyRequest>,
-                            >,
+                            request: tonic::Request<tonic::Streaming<super::ProposeManyRequest>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::propose_batches(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::propose_batches(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1495,58 +1131,9 @@ pub mod peer_server {
                         let method = ProposeBatchesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/coracle.peer.v1.Peer/ReadIndex" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadIndexSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ReadIndexRequest>
-                    for ReadIndexSvc<T> {
-                        type Response = super::ReadIndexReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadIndexRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::read_index(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadIndexSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1554,26 +1141,16 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/ReadIndexes" => {
                     #[allow(non_camel_case_types)]
                     struct ReadIndexesSvc<T: Peer>(pub Arc<T>);
-                    impl<
-                        T: Peer,
-                    > tonic::server::StreamingService<super::ReadIndexRequest>
-                    for ReadIndexesSvc<T> {
+                    impl<T: Peer> tonic::server::StreamingService<super::ReadIndexRequest> for ReadIndexesSvc<T> {
                         type Response = super::ReadIndexReply;
                         type ResponseStream = T::ReadIndexesStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ReadIndexRequest>,
-                            >,
+                            request: tonic::Request<tonic::Streaming<super::ReadIndexRequest>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::read_indexes(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::read_indexes(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1586,14 +1163,8 @@ pub mod peer_server {
                         let method = ReadIndexesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -1602,22 +1173,16 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Terms" => {
                     #[allow(non_camel_case_types)]
                     struct TermsSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::TermRequest>
-                    for TermsSvc<T> {
+                    impl<T: Peer> tonic::server::StreamingService<super::TermRequest> for TermsSvc<T> {
                         type Response = super::TermReply;
                         type ResponseStream = T::TermsStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::TermRequest>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::terms(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::terms(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1630,14 +1195,8 @@ pub mod peer_server {
                         let method = TermsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -1646,21 +1205,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Change" => {
                     #[allow(non_camel_case_types)]
                     struct ChangeSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ChangeRequest>
-                    for ChangeSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::ChangeRequest> for ChangeSvc<T> {
                         type Response = super::ChangeReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ChangeRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::ChangeRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::change(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::change(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1673,14 +1223,8 @@ pub mod peer_server {
                         let method = ChangeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1689,21 +1233,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/State" => {
                     #[allow(non_camel_case_types)]
                     struct StateSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::StateRequest>
-                    for StateSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::StateRequest> for StateSvc<T> {
                         type Response = super::StateReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::StateRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::StateRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::state(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::state(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1716,14 +1251,8 @@ pub mod peer_server {
                         let method = StateSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1732,21 +1261,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Members" => {
                     #[allow(non_camel_case_types)]
                     struct MembersSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::MembersRequest>
-                    for MembersSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::MembersRequest> for MembersSvc<T> {
                         type Response = super::MembersReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::MembersRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::MembersRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::members(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::members(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1759,14 +1279,8 @@ pub mod peer_server {
                         let method = MembersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1775,21 +1289,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Ask" => {
                     #[allow(non_camel_case_types)]
                     struct AskSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::Message>
-                    for AskSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::Message> for AskSvc<T> {
                         type Response = super::Message;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::Message>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::Message>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::ask(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::ask(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1802,14 +1307,8 @@ pub mod peer_server {
                         let method = AskSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1818,21 +1317,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Locate" => {
                     #[allow(non_camel_case_types)]
                     struct LocateSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::LocateRequest>
-                    for LocateSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::LocateRequest> for LocateSvc<T> {
                         type Response = super::LocateReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::LocateRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::LocateRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::locate(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::locate(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1845,14 +1335,8 @@ pub mod peer_server {
                         let method = LocateSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1861,21 +1345,12 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Compare" => {
                     #[allow(non_camel_case_types)]
                     struct CompareSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::CompareRequest>
-                    for CompareSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::CompareRequest> for CompareSvc<T> {
                         type Response = super::CompareReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CompareRequest>,
-                        ) -> Self::Future {
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(&mut self, request: tonic::Request<super::CompareRequest>) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::compare(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::compare(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -1888,38 +1363,20 @@ pub mod peer_server {
                         let method = CompareSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
+                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
+                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
+                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
+                    Ok(response)
+                }),
             }
         }
     }

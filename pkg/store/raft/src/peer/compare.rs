@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use super::{proto, wire};
 use crate::timeline::Timeline;
 
-/// The reply to one call. It is `None` from an earlier version.
-pub(crate) type CompareCall<'a> = BoxFuture<'a, io::Result<Option<proto::CompareReply>>>;
+/// The reply to one call.
+pub(crate) type CompareCall<'a> = BoxFuture<'a, io::Result<proto::CompareReply>>;
 
 /// Compares this member's timeline with that of `member`, and records the result. If the other side has to act on it, a
 /// second call reports it there.
@@ -18,10 +18,7 @@ pub(super) async fn compare<'a>(
     call: impl Fn(proto::CompareRequest) -> CompareCall<'a>,
 ) -> io::Result<()> {
     let request = wire::compare_request(&timeline.position()?);
-    let Some(reply) = call(request.clone()).await? else {
-        timeline.note(member, wire::read_position(None), false);
-        return Ok(());
-    };
+    let reply = call(request.clone()).await?;
 
     let theirs = wire::read_position(reply.position);
     let is_diverged = reply.diverged || timeline.difference_to(&theirs)?.is_diverged;

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use super::links::{Client, PeerLink};
 use super::questions::OpenStream;
@@ -54,8 +53,6 @@ pub(crate) async fn send(link: Arc<PeerLink>, batch: Vec<Proposal>, limit: Durat
 enum ForwardedReplies {
     OnStream(WriteStream),
     OfCall(Streaming<proto::ProposeReply>),
-    /// From an earlier version.
-    Complete(std::vec::IntoIter<Answer>),
     /// The answer to all remaining writes.
     Failed(ProposeError),
 }
@@ -71,7 +68,6 @@ impl ForwardedReplies {
     async fn next(&mut self, link: &PeerLink, limit: Duration, progress: &mut ReplyProgress) -> Answer {
         let arriving = match self {
             Self::OnStream(OpenStream { answers, .. }) | Self::OfCall(answers) => answers,
-            Self::Complete(answers) => return answers.next().unwrap_or(Err(ProposeError::Timeout)),
             Self::Failed(error) => return Err(error.clone()),
         };
 
@@ -92,50 +88,31 @@ impl ForwardedReplies {
     }
 }
 
-/// A stream to the leader; `None` if that has an earlier version.
-async fn reserve_stream(link: &PeerLink, client: &mut Client, limit: Duration) -> io::Result<Option<WriteStream>> {
-    let open = |batches| async move { client.propose_batches(link.request(batches)).await.map(Response::into_inner) };
-    match timeout(limit, link.write_streams.reserve(open)).await? {
-        Ok(stream) => Ok(Some(stream)),
-        Err(status) if status.code() == Code::Unimplemented => Ok(None),
-        Err(status) => Err(link.failed(&status)),
-    }
-}
-
 async fn ask(
     link: &Arc<PeerLink>,
     transactions: Vec<Bytes>,
     limit: Duration,
 ) -> Result<ForwardedReplies, ProposeError> {
     let mut client = link.client().await.map_err(not_sent)?;
-    if transactions.iter().map(Bytes::len).sum::<usize>() <= STREAM_BYTES_MAX
-        && let Some(stream) = reserve_stream(link, &mut client, limit).await.map_err(not_sent)?
-    {
+    if transactions.iter().map(Bytes::len).sum::<usize>() <= STREAM_BYTES_MAX {
+        let stream = reserve_stream(link, client, limit).await.map_err(not_sent)?;
         let sent = stream.questions.unbounded_send(proto::ProposeManyRequest { transactions });
         sent.map_err(|_| not_sent(io::Error::from(io::ErrorKind::BrokenPipe)))?;
         return Ok(ForwardedReplies::OnStream(stream));
     }
 
-    let request = link.request(proto::ProposeManyRequest { transactions: transactions.clone() });
+    let request = link.request(proto::ProposeManyRequest { transactions });
     // From here on the leader may have received them.
     match timeout(limit, client.propose_many(request)).await {
         Ok(Ok(replies)) => Ok(ForwardedReplies::OfCall(replies.into_inner())),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => {
-            let answers = transactions.into_iter().map(|one| ask_alone(link, client.clone(), one, limit));
-            Ok(ForwardedReplies::Complete(join_all(answers).await.into_iter()))
-        }
         Ok(Err(status)) => Err(failed(link, &status)),
         Err(_) => Err(ProposeError::Timeout),
     }
 }
 
-/// Sends one transaction to a leader of an earlier version.
-async fn ask_alone(link: &PeerLink, mut client: Client, transaction: Bytes, limit: Duration) -> Answer {
-    match timeout(limit, client.propose(link.request(proto::ProposeRequest { transaction }))).await {
-        Ok(Ok(reply)) => wire::read_propose_reply(reply.into_inner()),
-        Ok(Err(status)) => Err(failed(link, &status)),
-        Err(_) => Err(ProposeError::Timeout),
-    }
+async fn reserve_stream(link: &PeerLink, mut client: Client, limit: Duration) -> io::Result<WriteStream> {
+    let open = |batches| async move { client.propose_batches(link.request(batches)).await.map(Response::into_inner) };
+    timeout(limit, link.write_streams.reserve(open)).await?.map_err(|status| link.failed(&status))
 }
 
 fn failed(link: &PeerLink, status: &Status) -> ProposeError {

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use component_base::backoff::Backoff;
+use component_base::lasting::ProblemKind;
+use component_base::release::{Release, TooOld};
 use component_base::task::{spawn, spawn_returning};
 use http::Uri;
 use hyper::client::conn::http2::Builder;
@@ -41,6 +43,8 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delays between attempts to connect, doubled each time.
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
+
+const TOO_OLD: ProblemKind = ProblemKind::recent("ReleaseTooOld", "Upgrade the server at that address.").of_cluster();
 
 pub(crate) type Client = PeerClient<GrpcChannel>;
 
@@ -110,6 +114,15 @@ impl PeerLinks {
         self.locate(address, own).await.is_ok_and(|reply| reply.member == id && reply.address == address)
     }
 
+    /// Checks the release of a server that wants to join. No member has the ID 0, so one that knows the call refuses it,
+    /// and changes nothing. One that cannot be asked passes: each later connection begins with the same call.
+    pub(crate) async fn check_release_at(self: &Arc<Self>, address: &str) -> Result<(), TooOld> {
+        let link = self.new_link(0, address, address);
+        let Ok(mut client) = link.bulk_client().await else { return Ok(()) };
+        let asking = client.compare(link.request(proto::CompareRequest::default()));
+        timeout(self.timeouts.limits.election_timeout_max, asking).await.map_or(Ok(()), |it| link.check_release(&it))
+    }
+
     /// Tells the member at `original` that a refused copy of it runs at `own`.
     pub(crate) async fn report_copy(self: &Arc<Self>, original: &str, own: &str) -> io::Result<()> {
         let link = self.new_link(0, original, original);
@@ -135,6 +148,7 @@ impl PeerLinks {
             read_indexes: PeerQuestions::default(),
             state: Arc::default(),
             failing: AtomicBool::new(false),
+            is_too_old: AtomicBool::new(false),
         })
     }
 
@@ -193,6 +207,8 @@ pub(crate) struct PeerLink {
     pub(crate) address: String,
     /// Whether the last attempt to connect failed.
     failing: AtomicBool,
+    /// Whether the last comparison failed for the peer's release.
+    is_too_old: AtomicBool,
     links: Arc<PeerLinks>,
     /// Writes on their way to this peer.
     pub(crate) writes: Arc<ProposalBatches>,
@@ -283,12 +299,28 @@ impl PeerLink {
     pub(crate) fn ask_to_compare(&self, mut client: Client, request: proto::CompareRequest) -> CompareCall<'_> {
         Box::pin(async move {
             let limit = self.links.timeouts.limits.election_timeout_max;
-            match timeout(limit, client.compare(self.request(request))).await? {
-                Ok(reply) => Ok(Some(reply.into_inner())),
-                Err(status) if status.code() == Code::Unimplemented => Ok(None),
-                Err(status) => Err(self.failed(&status)),
+            let reply = timeout(limit, client.compare(self.request(request))).await?;
+            let checked = self.check_release(&reply);
+            let was_too_old = self.is_too_old.swap(checked.is_err(), Ordering::Relaxed);
+            if let Err(refusal) = checked {
+                TOO_OLD.note(&self.address, &refusal);
+                if !was_too_old {
+                    tracing::error!("{refusal}");
+                }
+                return Err(failed(&refusal));
             }
+            reply.map(Response::into_inner).map_err(|status| self.failed(&status))
         })
+    }
+
+    /// Every release that may run beside this one knows the comparison.
+    fn check_release(&self, reply: &Result<Response<proto::CompareReply>, Status>) -> Result<(), TooOld> {
+        let server = format!("the server at {}", self.address);
+        match reply {
+            Ok(reply) => Release::of_peer(&reply.get_ref().version).check(server),
+            Err(status) if status.code() == Code::Unimplemented => Err(TooOld(server)),
+            Err(_) => Ok(()),
+        }
     }
 
     async fn reconnect(&self, state: &mut LinkState) -> io::Result<Client> {
@@ -316,7 +348,7 @@ impl PeerLink {
         }
     }
 
-    /// Asks for the peer's term. An earlier version answers `Unimplemented`.
+    /// Asks for the peer's term.
     pub(crate) async fn term(&self, mut client: Client) -> Result<u64, Status> {
         let open = |questions| async move { client.terms(self.request(questions)).await.map(Response::into_inner) };
         Ok(self.terms.ask(proto::TermRequest {}, open).await?.term)
@@ -324,16 +356,9 @@ impl PeerLink {
 
     /// Asks the peer, which leads, for the index that a read has to wait for.
     pub(crate) async fn read_index(&self, mut client: Client, term: u64) -> Result<proto::ReadIndexReply, Status> {
-        let question = proto::ReadIndexRequest { term: Some(term) };
-        let caller = &mut client;
         let open =
-            |questions| async move { caller.read_indexes(self.request(questions)).await.map(Response::into_inner) };
-        match self.read_indexes.ask(question, open).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                client.read_index(self.request(question)).await.map(Response::into_inner)
-            }
-            answer => answer,
-        }
+            |questions| async move { client.read_indexes(self.request(questions)).await.map(Response::into_inner) };
+        self.read_indexes.ask(proto::ReadIndexRequest { term }, open).await
     }
 
     /// A client on a separate connection, for large transfers.

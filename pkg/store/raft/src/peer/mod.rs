@@ -97,7 +97,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// The least value of `silent_max`, and that of leaders of earlier versions.
+    /// The least value of `silent_max`.
     pub(crate) const SILENT_MAX: Duration = Duration::from_secs(1);
 
     /// Whether it is known to be in contact with the leader.

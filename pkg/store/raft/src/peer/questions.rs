@@ -2,29 +2,19 @@
 //!
 //! Nearly every request to the API needs one such question, and a call of its own costs far more than a message.
 
-use std::time::Duration;
-
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use parking_lot::Mutex;
-use tokio::time::Instant;
-use tonic::{Code, Status, Streaming};
-
-/// How long a peer that does not know the stream is left alone. It may be upgraded meanwhile.
-const RETRY_UNKNOWN: Duration = Duration::from_secs(10);
+use tonic::{Status, Streaming};
 
 /// A stream of questions `Q` with the stream of their answers.
-pub(crate) struct QuestionStream<Q, S>(Mutex<StreamState<Q, S>>);
+pub(crate) struct QuestionStream<Q, S> {
+    /// Streams without an open question; at most one for each concurrent caller.
+    idle: Mutex<Vec<OpenStream<Q, S>>>,
+}
 
 /// A [`QuestionStream`] over gRPC.
 pub(crate) type PeerQuestions<Q, A> = QuestionStream<Q, Streaming<A>>;
-
-struct StreamState<Q, S> {
-    /// Streams without an open question; at most one for each concurrent caller.
-    idle: Vec<OpenStream<Q, S>>,
-    /// When the peer turned out to have an earlier version.
-    unknown_since: Option<Instant>,
-}
 
 /// A stream that one caller owns. Dropping it closes the stream.
 pub(super) struct OpenStream<Q, S> {
@@ -34,7 +24,7 @@ pub(super) struct OpenStream<Q, S> {
 
 impl<Q, S> Default for QuestionStream<Q, S> {
     fn default() -> Self {
-        Self(Mutex::new(StreamState { idle: Vec::new(), unknown_since: None }))
+        Self { idle: Mutex::default() }
     }
 }
 
@@ -48,7 +38,7 @@ impl<Q: Clone, A, S: Stream<Item = Result<A, Status>> + Unpin> QuestionStream<Q,
         F: Future<Output = Result<S, Status>>,
     {
         // The stream may have broken while it was idle. If the peer refuses, it says so again on a new one.
-        if let Some(stream) = self.take()?
+        if let Some(stream) = self.take()
             && stream.questions.unbounded_send(question.clone()).is_ok()
             && let Ok(answer) = self.answer_on(stream).await
         {
@@ -57,7 +47,7 @@ impl<Q: Clone, A, S: Stream<Item = Result<A, Status>> + Unpin> QuestionStream<Q,
         let (questions, asked) = unbounded();
         // Cannot fail, because the receiver is here.
         let _ = questions.unbounded_send(question);
-        let answers = open(asked).await.inspect_err(|status| self.note_refusal(status))?;
+        let answers = open(asked).await?;
         self.answer_on(OpenStream { questions, answers }).await
     }
 
@@ -69,7 +59,7 @@ impl<Q: Clone, A, S: Stream<Item = Result<A, Status>> + Unpin> QuestionStream<Q,
     where
         F: Future<Output = Result<S, Status>>,
     {
-        while let Some(mut stream) = self.take()? {
+        while let Some(mut stream) = self.take() {
             // Nothing arrives on an idle stream but its end.
             if stream.answers.next().now_or_never().is_none() {
                 return Ok(stream);
@@ -77,27 +67,17 @@ impl<Q: Clone, A, S: Stream<Item = Result<A, Status>> + Unpin> QuestionStream<Q,
         }
 
         let (questions, asked) = unbounded();
-        let answers = open(asked).await.inspect_err(|status| self.note_refusal(status))?;
+        let answers = open(asked).await?;
         Ok(OpenStream { questions, answers })
     }
 
     /// Keeps a stream for the next caller. All its answers must have been read.
     pub(super) fn release(&self, stream: OpenStream<Q, S>) {
-        self.0.lock().idle.push(stream);
+        self.idle.lock().push(stream);
     }
 
-    fn note_refusal(&self, status: &Status) {
-        if status.code() == Code::Unimplemented {
-            self.0.lock().unknown_since = Some(Instant::now());
-        }
-    }
-
-    fn take(&self) -> Result<Option<OpenStream<Q, S>>, Status> {
-        let mut state = self.0.lock();
-        if state.unknown_since.is_some_and(|since| since.elapsed() < RETRY_UNKNOWN) {
-            return Err(Status::unimplemented("the other server has an earlier version"));
-        }
-        Ok(state.idle.pop())
+    fn take(&self) -> Option<OpenStream<Q, S>> {
+        self.idle.lock().pop()
     }
 
     async fn answer_on(&self, mut stream: OpenStream<Q, S>) -> Result<A, Status> {
@@ -156,16 +136,6 @@ mod tests {
         let opened = Cell::new(0);
         stream.ask(1, echo(&opened, 9)).await.unwrap();
         assert!(stream.ask(2, echo(&opened, 9)).now_or_never().is_none());
-        assert_eq!(stream.ask(3, echo(&opened, 9)).await.unwrap(), 3);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_earlier_version_is_asked_again_only_after_a_while() {
-        let stream = QuestionStream::<u32, Answers>::default();
-        let opened = Cell::new(0);
-        stream.ask(1, |_| ready(Err(Status::unimplemented("")))).await.unwrap_err();
-        assert_eq!(stream.ask(2, echo(&opened, 9)).await.unwrap_err().code(), Code::Unimplemented);
-        tokio::time::advance(RETRY_UNKNOWN).await;
         assert_eq!(stream.ask(3, echo(&opened, 9)).await.unwrap(), 3);
     }
 }

@@ -180,7 +180,7 @@ fn end(made: &[SentChunk], header: &proto::SnapshotHeader, state: &mvcc::Snapsho
         records: made.iter().map(|chunk| chunk.records).sum(),
         checksum: all.finalize(),
         digest: state.digest().to_bytes().to_vec().into(),
-        header_checksum: Some(header_checksum(header)),
+        header_checksum: header_checksum(header),
     }
 }
 
@@ -282,14 +282,14 @@ impl ChunkReceiver {
         let whole = end.chunks == state.chunks
             && end.records == state.records
             && end.checksum == state.checksums.clone().finalize()
-            && end.header_checksum.is_none_or(|sum| sum == header_checksum(&state.header));
+            && end.header_checksum == header_checksum(&state.header);
         // Whether complete or not, nothing can be added to it.
         let state = slot.state.take().filter(|_| whole).ok_or(RefusedChunk::Incomplete)?;
         let (vote, snapshot) = state.finish().ok_or(RefusedChunk::Incomplete)?;
-        match mvcc::StateDigest::from_bytes(&end.digest) {
-            Some(digest) if digest != snapshot.snapshot.digest() => Err(RefusedChunk::Incomplete),
-            _ => Ok(Some((vote, snapshot))),
+        if mvcc::StateDigest::from_bytes(&end.digest) != Some(snapshot.snapshot.digest()) {
+            return Err(RefusedChunk::Incomplete);
         }
+        Ok(Some((vote, snapshot)))
     }
 }
 

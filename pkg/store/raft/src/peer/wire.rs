@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use component_base::version::git_version;
 use mvcc::{StateDigest, TransactionOutcome};
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest};
@@ -76,7 +77,7 @@ pub(crate) fn read_position(position: Option<proto::LogPosition>) -> LogPosition
 
 /// The first call of a comparison.
 pub(crate) fn compare_request(own: &LogPosition) -> proto::CompareRequest {
-    proto::CompareRequest { position: Some(position(own)), ..proto::CompareRequest::default() }
+    proto::CompareRequest { position: Some(position(own)), version: git_version(), ..proto::CompareRequest::default() }
 }
 
 pub(crate) fn vote(vote: &Vote) -> proto::Vote {
@@ -226,7 +227,7 @@ pub(crate) fn member(member: &Member) -> proto::Member {
         non_voting: member.non_voting,
         leader: member.leader,
         silent_ms: member.silent.map(|silent| silent.as_millis() as u64),
-        silent_max_ms: Some(member.silent_max.as_millis() as u64),
+        silent_max_ms: member.silent_max.as_millis() as u64,
         matched: member.matched,
     }
 }
@@ -240,7 +241,7 @@ pub(crate) fn read_member(member: proto::Member) -> Member {
         non_voting: member.non_voting,
         leader: member.leader,
         silent: member.silent_ms.map(Duration::from_millis),
-        silent_max: member.silent_max_ms.map_or(Member::SILENT_MAX, Duration::from_millis),
+        silent_max: Duration::from_millis(member.silent_max_ms),
         matched: member.matched,
     }
 }

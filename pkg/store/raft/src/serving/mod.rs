@@ -71,7 +71,7 @@ async fn accept(listener: Arc<TcpListener>, acceptor: TlsAcceptor, service: Peer
             }
         };
         let acceptor = acceptor.clone();
-        let service = service.clone();
+        let service = service.for_connection();
         spawn_in(&mut connections, async move {
             let _permit = permit;
             serve(stream, acceptor, service).await;

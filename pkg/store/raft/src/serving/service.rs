@@ -3,9 +3,11 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use component_base::release::{Release, TooOld};
 use component_base::task::spawn;
 use futures::stream::FuturesOrdered;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -25,6 +27,8 @@ use crate::types::PeerNode;
 
 /// A transfer of the state ends if its sender is silent for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The subject of a refusal, which the refused server shows in its own log.
+const CALLER: &str = "the calling server";
 
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -33,6 +37,8 @@ type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct PeerService {
     core: Arc<MemberCore>,
     incoming: IncomingSnapshot,
+    /// Whether a release that may run beside this one has compared the timelines on this connection.
+    has_compared: Arc<AtomicBool>,
 }
 
 /// The kind of a request, which determines who may send it.
@@ -46,12 +52,25 @@ enum PeerRequestKind {
 
 impl PeerService {
     pub(crate) fn new(core: Arc<MemberCore>) -> Self {
-        Self { incoming: IncomingSnapshot::beside(core.store.clone()), core }
+        Self { incoming: IncomingSnapshot::beside(core.store.clone()), core, has_compared: Arc::default() }
+    }
+
+    pub(crate) fn for_connection(&self) -> Self {
+        Self { has_compared: Arc::default(), ..self.clone() }
+    }
+
+    /// Admits a request on the connection that the sender keeps open. Only a release that is too old begins that with
+    /// another call than the comparison. Returns the sender.
+    fn admit<T>(&self, request: &Request<T>, what: PeerRequestKind) -> Result<u64, Status> {
+        if !self.has_compared.load(Ordering::Relaxed) {
+            return Err(too_old(TooOld(CALLER.to_owned())));
+        }
+        self.admit_sender(request, what)
     }
 
     /// Checks that a request is meant for this member, comes from its cluster, and that the sender still belongs to it.
     /// Returns the sender.
-    fn admit<T>(&self, request: &Request<T>, what: PeerRequestKind) -> Result<u64, Status> {
+    fn admit_sender<T>(&self, request: &Request<T>, what: PeerRequestKind) -> Result<u64, Status> {
         let cluster = number(request, CLUSTER)?;
         let from = number(request, FROM)?;
         let to = number(request, TO)?;
@@ -108,10 +127,7 @@ impl PeerService {
     async fn index_for(&self, member: u64, question: proto::ReadIndexRequest) -> proto::ReadIndexReply {
         let asked = async {
             self.only_leader()?;
-            match question.term {
-                Some(term) => self.core.read_index_for(member, term).await,
-                None => self.core.leader_read_index().await,
-            }
+            self.core.read_index_for(member, question.term).await
         };
         match asked.await {
             Ok(index) => proto::ReadIndexReply { index, refusal: None },
@@ -197,6 +213,10 @@ fn listed<T>(request: &Request<T>) -> Option<LogId> {
     wire::read_place(request.metadata().get(LISTED)?.to_str().ok()?)
 }
 
+fn too_old(refusal: TooOld) -> Status {
+    Status::failed_precondition(refusal.to_string())
+}
+
 /// A refusal with metadata that the sender evaluates.
 fn marked(why: String, mark: &'static str, value: &str) -> Status {
     let mut status = Status::permission_denied(why);
@@ -272,7 +292,7 @@ impl Peer for PeerService {
         &self,
         request: Request<proto::SnapshotProgressRequest>,
     ) -> Result<Response<proto::SnapshotProgressReply>, Status> {
-        let from = self.admit(&request, PeerRequestKind::Following)?;
+        let from = self.admit_sender(&request, PeerRequestKind::Following)?;
         let chunks = self.incoming.progress(from, request.get_ref().id);
         Ok(Response::new(proto::SnapshotProgressReply { chunks }))
     }
@@ -281,7 +301,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<proto::SnapshotChunk>>,
     ) -> Result<Response<proto::SnapshotReply>, Status> {
-        let from = self.admit(&request, PeerRequestKind::Following)?;
+        let from = self.admit_sender(&request, PeerRequestKind::Following)?;
         let received = self.receive(from, request.into_inner()).await;
         if let Err(error) = &received {
             tracing::warn!(error = error.message(), from = format!("{from:016x}"), "received an incomplete state");
@@ -292,11 +312,6 @@ impl Peer for PeerService {
             });
         }
         Ok(Response::new(proto::SnapshotReply { vote: Some(received?) }))
-    }
-
-    async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeReply>, Status> {
-        self.admit(&request, PeerRequestKind::Member)?;
-        Ok(Response::new(self.write(request.into_inner().transaction).await))
     }
 
     async fn propose_many(
@@ -314,14 +329,6 @@ impl Peer for PeerService {
         let service = self.clone();
         let batches = self.admit_each(request, PeerRequestKind::Member);
         Ok(Response::new(Box::pin(batches.map_ok(move |(_, batch)| service.write_batch(batch)).try_flatten())))
-    }
-
-    async fn read_index(
-        &self,
-        request: Request<proto::ReadIndexRequest>,
-    ) -> Result<Response<proto::ReadIndexReply>, Status> {
-        let from = self.admit(&request, PeerRequestKind::Member)?;
-        Ok(Response::new(self.index_for(from, request.into_inner()).await))
     }
 
     async fn read_indexes(
@@ -394,6 +401,8 @@ impl Peer for PeerService {
     }
 
     async fn compare(&self, request: Request<proto::CompareRequest>) -> Result<Response<proto::CompareReply>, Status> {
+        Release::of_peer(&request.get_ref().version).check(CALLER).map_err(too_old)?;
+        self.has_compared.store(true, Ordering::Relaxed);
         let from = self.admit(&request, PeerRequestKind::Following)?;
         // A member that knows of newer entries asks for no vote, so no other call would tell it of its removal.
         self.refuse_who_left(from, listed(&request))?;

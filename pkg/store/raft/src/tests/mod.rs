@@ -25,6 +25,7 @@ mod older_disks;
 mod packet_loss;
 mod promises;
 mod reads;
+mod releases;
 mod sim_disk;
 mod snapshots;
 mod stopping;
