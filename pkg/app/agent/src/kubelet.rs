@@ -63,7 +63,8 @@ pub fn configure(
     config.image_gc = options.images.collection();
     config.credential_providers = Arc::new(options.images.providers(data_dir)?);
     config.docker_config_files = kubelet_images::images::docker_config_files(&config.root_dir);
-    let unmet = kubelet::preconditions::unmet(&config, options.containers.demands());
+    let unmet =
+        kubelet::preconditions::unmet(&config, &MachineInfo::read(&config.root_dir)?, options.containers.demands());
     if !unmet.is_empty() {
         bail!("{}", unmet.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n       "));
     }
@@ -98,7 +99,7 @@ pub fn start(
     let clients = to.tls.clients.clone();
     let tls = pki::tls::server_config(&to.tls.identity, to.tls.clients.roots().clone())?;
     if node.is_server && !node.options.resources.has_reservation() {
-        let capacity = MachineInfo::read(&config.root_dir).memory;
+        let capacity = MachineInfo::read(&config.root_dir)?.memory;
         config.reservations.kube.resources.memory = crate::server_memory::reserve(&node.data_dir, capacity)?;
     }
     if !node.has_other_plugin() {

@@ -15,8 +15,7 @@ const ROUTE_PROBE_V6: &str = "[2001:db8::1]:9";
 
 /// The host name as a node name: in lower case, as DNS requires.
 fn host_name() -> anyhow::Result<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").context("reading the host name")?;
-    let name = name.trim().to_lowercase();
+    let name = rustix::system::uname().nodename().to_string_lossy().trim().to_lowercase();
     if name.is_empty() || name == "(none)" {
         bail!("this machine has no host name; give --node-name");
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use component_base::Shutdown;
 use component_base::clock::until_beat;
+use procfs::{Current as _, Meminfo};
 
 /// Startup is over after this time.
 const FIRST: Duration = Duration::from_secs(30);
@@ -44,21 +45,21 @@ fn purge_arenas() -> std::io::Result<()> {
 
 /// The bytes until the machine, the cgroup of this process or one above it is full. The page cache counts as free.
 pub fn room() -> usize {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let machine = field(&read("/proc/meminfo"), "MemAvailable:").map(|kib| kib.saturating_mul(1024));
-    let groups = room_in_cgroups(Path::new(crate::cgroups::ROOT), &read("/proc/self/cgroup"));
+    let machine = Meminfo::current().ok().and_then(|memory| usize::try_from(memory.mem_available?).ok());
+    let groups = room_in_cgroups(Path::new(crate::cgroups::ROOT), &own_cgroups());
     machine.into_iter().chain(groups).min().unwrap_or(usize::MAX)
 }
 
 /// The memory of the machine, or the limit of a cgroup of this process if that is less, and the machine's swap.
 pub fn size_and_swap() -> Option<(u64, u64)> {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let machine = read("/proc/meminfo");
-    let [size, swap] =
-        ["MemTotal:", "SwapTotal:"].map(|name| field(&machine, name).map(|kib| kib.saturating_mul(1024)));
-    let groups = limited_cgroups(Path::new(crate::cgroups::ROOT), &read("/proc/self/cgroup"));
-    let size = size.into_iter().chain(groups.iter().map(|group| group.limit)).min()?;
-    Some((size as u64, swap.unwrap_or(0) as u64))
+    let machine = Meminfo::current().ok()?;
+    let groups = limited_cgroups(Path::new(crate::cgroups::ROOT), &own_cgroups());
+    Some((groups.iter().map(|group| group.limit as u64).fold(machine.mem_total, u64::min), machine.swap_total))
+}
+
+/// A kernel without cgroups has no such file.
+fn own_cgroups() -> String {
+    std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
 struct LimitedCgroup {

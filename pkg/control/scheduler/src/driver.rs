@@ -95,8 +95,8 @@ struct SchedulingLoop {
 /// Schedules until `shutdown`.
 pub async fn run(client: Client, configuration: &Configuration, shutdown: Shutdown) {
     let informers = Informers::new(client.clone(), shutdown.clone());
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let recorder = |name: &str| Recorder::events_v1(client.clone(), name, host.trim(), &shutdown);
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let recorder = |name: &str| Recorder::events_v1(client.clone(), name, &host, &shutdown);
     let budgets = informers.get::<PodDisruptionBudget>(WatchScope::all());
     let (reports, mut reported) = mpsc::channel(BINDINGS);
     let objects = ExtenderObjects::new(client.clone(), &informers, &configuration.extenders);

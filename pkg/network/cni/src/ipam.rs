@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -35,8 +35,8 @@ pub struct Ipam {
 impl Ipam {
     /// Opens and locks the reservations in `dir`, creating it if needed.
     pub fn open(dir: &Path, pool: AddressPool) -> Result<Self, Error> {
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        Self::open_at_boot(dir, pool, boot.trim())
+        let boot = procfs::sys::kernel::random::boot_id().map_err(io::Error::other);
+        Self::open_at_boot(dir, pool, &boot.map_err(Error::io("reading the ID of this boot"))?)
     }
 
     fn open_at_boot(dir: &Path, pool: AddressPool, boot: &str) -> Result<Self, Error> {

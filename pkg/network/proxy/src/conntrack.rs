@@ -10,6 +10,7 @@ use component_base::task::spawn_blocking;
 use families::HasFamily as _;
 use ipnet::IpNet;
 use nft::conntrack::{ConntrackFlow, ConntrackScope};
+use procfs::{CurrentSI as _, KernelStats};
 
 use crate::model::{EndpointTarget, PortRules, Protocol};
 
@@ -137,7 +138,7 @@ impl StaleFrontends {
 /// minute, and a small machine runs out of entries. Only the first attempt logs a failure.
 pub fn raise_limits(is_first: bool) {
     static ENTRIES: LazyLock<usize> =
-        LazyLock::new(|| entries_for(&std::fs::read_to_string("/proc/stat").unwrap_or_default()));
+        LazyLock::new(|| entries_for(KernelStats::current().map_or(1, |machine| machine.cpu_time.len())));
     for (name, least) in [("nf_conntrack_tcp_timeout_close_wait", 3600), ("nf_conntrack_max", *ENTRIES)] {
         let path = format!("/proc/sys/net/netfilter/{name}");
         let present = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<usize>().ok());
@@ -151,8 +152,7 @@ pub fn raise_limits(is_first: bool) {
 }
 
 /// All CPUs of the machine count, also those that this process may not use.
-fn entries_for(proc_stat: &str) -> usize {
-    let cores = proc_stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu ")).count();
+fn entries_for(cores: usize) -> usize {
     (32_768 * cores).clamp(131_072, 1_048_576)
 }
 
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn the_table_grows_with_the_machine_up_to_a_limit() {
-        let entries = [2, 8, 256].map(|cores| entries_for(&format!("cpu  1\n{}intr 1", "cpu0 1\n".repeat(cores))));
+        let entries = [2, 8, 256].map(entries_for);
         assert_eq!(entries, [131_072, 262_144, 1_048_576]);
     }
 

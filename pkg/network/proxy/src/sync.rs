@@ -204,7 +204,7 @@ impl Proxy {
             return Vec::new();
         }
         match spawn_blocking(HostListeners::read).await {
-            Ok(listeners) if listeners != self.node.listeners => {
+            Ok(Ok(listeners)) if listeners != self.node.listeners => {
                 self.node.listeners = listeners;
                 self.load_balancers.iter().cloned().collect()
             }

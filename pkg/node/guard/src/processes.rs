@@ -68,9 +68,7 @@ pub fn network(groups: &[PathBuf]) -> io::Result<Option<File>> {
 }
 
 fn start_time(pid: i32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name before it may contain anything.
-    stat.rsplit_once(") ")?.1.split(' ').nth(19)?.parse().ok()
+    Some(procfs::process::Process::new(pid).ok()?.stat().ok()?.starttime)
 }
 
 #[cfg(test)]

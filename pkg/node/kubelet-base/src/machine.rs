@@ -1,8 +1,10 @@
 //! The resources of this machine.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
+use std::{fs, io};
+
+use procfs::{Current as _, Meminfo};
 
 use crate::cpu_set::CpuSet;
 
@@ -48,24 +50,25 @@ pub struct MachineInfo {
 }
 
 impl MachineInfo {
-    pub fn read(root_dir: &Path) -> Self {
+    pub fn read(root_dir: &Path) -> io::Result<Self> {
+        let memory = Meminfo::current().map_err(io::Error::other)?;
         let text = |path: &str| fs::read_to_string(path).map(|t| t.trim().to_owned()).unwrap_or_default();
-        let boot_id = text("/proc/sys/kernel/random/boot_id");
+        let boot_id = procfs::sys::kernel::random::boot_id().map_err(io::Error::other)?;
         let machine_id = [text("/etc/machine-id"), boot_id.replace('-', "")].into_iter().find(|t| !t.is_empty());
         let machine_id = machine_id.unwrap_or_default();
         let system_uuid = [text("/sys/class/dmi/id/product_uuid"), machine_id.clone()];
-        Self {
+        Ok(Self {
             cpus: i64::try_from(CpuSet::online().len()).unwrap_or(1).max(1),
-            memory: meminfo(&text("/proc/meminfo"), "MemTotal"),
-            swap: meminfo(&text("/proc/meminfo"), "SwapTotal"),
+            memory: memory.mem_total.cast_signed(),
+            swap: memory.swap_total.cast_signed(),
             ephemeral_storage: file_system(root_dir).map_or(0, |f| i64::try_from(f.capacity).unwrap_or(i64::MAX)),
             system_uuid: system_uuid.into_iter().find(|t| !t.is_empty()).unwrap_or_default(),
             machine_id,
             boot_id,
-            kernel_version: text("/proc/sys/kernel/osrelease"),
+            kernel_version: rustix::system::uname().release().to_string_lossy().into_owned(),
             os_image: os_image(&text("/etc/os-release")),
             hugepages: hugepages(),
-        }
+        })
     }
 
     pub fn capacity(&self) -> NodeResources {
@@ -90,13 +93,6 @@ impl NodeResources {
             ephemeral_storage: rest(self.ephemeral_storage, other.ephemeral_storage),
         }
     }
-}
-
-/// The value of a line in /proc/meminfo, in bytes.
-pub fn meminfo(text: &str, field: &str) -> i64 {
-    let line = text.lines().find(|l| l.split(':').next() == Some(field));
-    let kib = line.and_then(|l| l.split_whitespace().nth(1)).and_then(|v| v.parse::<i64>().ok());
-    kib.unwrap_or(0) * 1024
 }
 
 fn os_image(text: &str) -> String {
@@ -133,8 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formats_of_the_kernel() {
-        assert_eq!(meminfo("MemFree:  1 kB\nMemTotal:       16 kB\n", "MemTotal"), 16384);
+    fn the_name_of_the_system_has_no_quotes() {
         assert_eq!(os_image("NAME=x\nPRETTY_NAME=\"Debian 12\"\n"), "Debian 12");
     }
 }

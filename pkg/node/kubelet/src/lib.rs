@@ -187,7 +187,8 @@ fn build(
     let recorder =
         config.client.clone().map(|client| client::Recorder::new(client, "kubelet", &config.node_name, shutdown));
     let events = events::KubeletEventRecorder::new(recorder, &config.node_name);
-    let machine = kubelet_base::machine::MachineInfo::read(&config.root_dir);
+    let machine =
+        kubelet_base::machine::MachineInfo::read(&config.root_dir).map_err(io("reading the machine's resources"))?;
     let keys = config.secrets.on_disk.keys.clone();
     let checkpoint = checkpoint::Checkpoint::open(config.root_dir.join(checkpoint::DIRECTORY), keys)
         .map_err(io("creating the checkpoint directory"))?;

@@ -58,14 +58,13 @@ pub fn check_cgroups(config: &Config) -> Result<(), PreflightError> {
 }
 
 /// Returns all other settings that cannot work.
-pub fn unmet(config: &Config, demands: PreflightOptions) -> Vec<PreflightError> {
-    let machine = MachineInfo::read(&config.root_dir);
+pub fn unmet(config: &Config, machine: &MachineInfo, demands: PreflightOptions) -> Vec<PreflightError> {
     let cgroups = CgroupManager::detect(false);
     let reservations = &config.reservations;
     let eviction = &config.eviction;
     let online = CpuSet::online();
     let reserved = reservations.total();
-    let left = config.allocatable(&machine);
+    let left = config.allocatable(machine);
     let mut all = Vec::new();
     for (name, reserved, left) in [
         ("cpu", reserved.cpu_milli, left.cpu_milli),
@@ -102,13 +101,14 @@ mod tests {
     #[test]
     fn all_problems_are_reported_together() {
         let mut config = Config::for_tests();
-        assert!(unmet(&config, PreflightOptions::default()).is_empty());
+        let machine = MachineInfo::read(&config.root_dir).unwrap();
+        assert!(unmet(&config, &machine, PreflightOptions::default()).is_empty());
         config.reservations.kube = "memory=1Ei".parse().expect("an amount");
         config.reservations.system_cgroup = Some("/no-such-group".to_owned());
         config.eviction.soft = "memory.available<1Gi".parse().expect("a threshold");
         config.containers.static_cpus = true;
         assert!(matches!(check_cgroups(&config), Err(PreflightError::NoCgroup(_))));
-        let found = unmet(&config, PreflightOptions::default());
+        let found = unmet(&config, &machine, PreflightOptions::default());
         assert!(
             matches!(
                 found[..],

@@ -6,7 +6,9 @@ use std::path::Path;
 use std::str::FromStr;
 
 use apimachinery::quantity::{Quantity, QuantityError, QuantityFormat};
-use kubelet_base::machine::{FileSystem, file_system, meminfo};
+use kubelet_base::machine::{FileSystem, file_system};
+use procfs::sys::kernel;
+use procfs::{Current as _, LoadAverage, Meminfo};
 
 /// Why a text is not a list of thresholds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -274,19 +276,14 @@ pub fn observe(signal: EvictionSignal, root_dir: &Path, image_fs: Option<&FileSy
 }
 
 fn memory() -> Option<SignalObservation> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let read = |name| u64::try_from(meminfo(&text, name)).ok().filter(|bytes| *bytes > 0);
-    Some(SignalObservation { available: read("MemAvailable")?, capacity: read("MemTotal")? })
+    let memory = Meminfo::current().ok()?;
+    Some(SignalObservation { available: memory.mem_available?, capacity: memory.mem_total })
 }
 
 /// Processes and threads, which share a limit.
 pub fn processes() -> Option<SignalObservation> {
-    let limit = |name: &str| -> Option<u64> {
-        std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse().ok()
-    };
-    let capacity = limit("pid_max")?.min(limit("threads-max")?);
-    let load = std::fs::read_to_string("/proc/loadavg").ok()?;
-    let running: u64 = load.split(' ').nth(3)?.split_once('/')?.1.parse().ok()?;
+    let capacity = u64::from(kernel::pid_max().ok()?.cast_unsigned().min(kernel::threads_max().ok()?));
+    let running = u64::from(LoadAverage::current().ok()?.max);
     Some(SignalObservation { available: capacity.saturating_sub(running), capacity })
 }
 

@@ -24,9 +24,8 @@ fn all_ids() -> anyhow::Result<Vec<i32>> {
 
 /// The state and the parent.
 fn status_of(id: i32) -> Option<(char, i32)> {
-    let text = String::from_utf8_lossy(&fs::read(format!("/proc/{id}/stat")).ok()?).into_owned();
-    let mut fields = text.rsplit_once(") ")?.1.split(' ');
-    Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
+    let stat = procfs::process::Process::new(id).ok()?.stat().ok()?;
+    Some((stat.state, stat.ppid))
 }
 
 impl Process {

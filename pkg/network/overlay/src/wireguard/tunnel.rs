@@ -163,11 +163,10 @@ pub async fn obstacle(netlink: &Netlink, port: u16) -> Option<String> {
     }
 
     // A trial with a socket could take the port from a VPN that is just starting.
-    let sockets = ["udp", "udp6"].map(|table| std::fs::read_to_string(format!("/proc/thread-self/net/{table}")));
-    let mut lines = sockets.iter().flatten().flat_map(|table| table.lines());
-    let listener = format!(":{port:04X} 00000000");
-    lines
-        .any(|line| line.contains(&listener))
+    let sockets = component_base::sockets::udp().ok()?;
+    sockets
+        .iter()
+        .any(|socket| socket.local_address.port() == port && socket.remote_address.ip().is_unspecified())
         .then(|| format!("uses UDP {port} already; give it another wireguard-port"))
 }
 

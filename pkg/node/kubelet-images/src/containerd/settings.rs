@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use apimachinery::text::read_settings;
 use component_base::programs;
+use procfs::process::Process;
 use serde::Deserialize as _;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -34,9 +35,10 @@ const CAP_SYS_RESOURCE: u32 = 24;
 
 impl HostFeatures {
     pub fn detect(snapshotter: &'static str) -> Self {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let status = Process::myself().and_then(|process| process.status());
         // The kernel asks for the capability in the first user namespace.
-        let capable = has_capability(&status, CAP_SYS_RESOURCE) && !is_in_user_namespace();
+        let capable =
+            status.is_ok_and(|status| status.capeff & (1 << CAP_SYS_RESOURCE) != 0) && !is_in_user_namespace();
         if !capable && client::should_log("CAP_SYS_RESOURCE") {
             tracing::info!("CAP_SYS_RESOURCE is missing; containers cannot get an oom_score_adj below our own");
         }
@@ -53,12 +55,6 @@ impl HostFeatures {
 
 fn is_in_user_namespace() -> bool {
     fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]))
-}
-
-fn has_capability(status: &str, number: u32) -> bool {
-    let effective = status.lines().find_map(|l| l.strip_prefix("CapEff:"));
-    let bits = effective.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0);
-    bits >> number & 1 == 1
 }
 
 const NRI: &str = "io.containerd.nri.v1.nri";
@@ -195,13 +191,6 @@ fn drop_ins(directory: Option<&Path>) -> Result<Vec<(PathBuf, Table)>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn capabilities_are_read_by_bit() {
-        assert!(!has_capability("CapEff:\t000001fffeffffff\n", CAP_SYS_RESOURCE));
-        assert!(has_capability("CapEff:\t000001ffffffffff\n", CAP_SYS_RESOURCE));
-        assert!(!has_capability("", CAP_SYS_RESOURCE));
-    }
 
     #[test]
     fn the_machine_shows_in_the_configuration() {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use failover::node_faults::{self, PODS_CANNOT_START};
+use procfs::{Current as _, LoadAverage};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::trial::{TrialError, TrialPod};
@@ -99,8 +100,7 @@ async fn start(kubelet: &Kubelet, pod: &TrialPod<'_>) -> Result<(), TrialError> 
 
 /// Whether slowness has an innocent reason: other starts make progress, or many tasks wait for the CPUs or the disk.
 fn is_busy(kubelet: &Kubelet) -> bool {
-    let averages = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    let load: f64 = averages.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or_default();
+    let load = LoadAverage::current().map_or_default(|load| f64::from(load.one));
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     kubelet.starts.has_succeeded_within(HUNG) || load > 3.0 * cpus as f64
 }

@@ -4,28 +4,31 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use jiff::{SignedDuration, Timestamp};
-use kubelet_base::machine::{file_system, meminfo};
+use kubelet_base::machine::file_system;
 use kubelet_volumes::volumes::VolumeUsage;
+use procfs::process::{Process, Stat};
+use procfs::{CpuTime, Current as _, CurrentSI as _, KernelStats, Meminfo};
 
 use super::{GroupKind, MeasuredGroup, NetworkSample, NodeSample, disk_io};
 use crate::cgroups::{CgroupCounters, CounterSet};
 use crate::kubelet::Kubelet;
 
-/// The unit of times in `/proc`, on all supported systems.
-const TICK_NANOS: u64 = 10_000_000;
-
 /// A sample without the single pods.
 pub fn sample(kubelet: &Kubelet, wanted: CounterSet) -> NodeSample {
-    let stat = read("/proc/stat");
-    let boot = stat.lines().find_map(|line| Timestamp::from_second(line.strip_prefix("btime ")?.parse().ok()?).ok());
+    let kernel = KernelStats::current().ok();
+    let boot = kernel.as_ref().and_then(|kernel| Timestamp::from_second(kernel.btime.cast_signed()).ok());
     let group = |kind, path, counters| MeasuredGroup { counters, started: boot, ..MeasuredGroup::new(kind, path) };
 
-    let totals = totals(&stat, &read("/proc/meminfo"), kubelet.cgroups.counters("/", wanted));
+    let root = kubelet.cgroups.counters("/", wanted);
+    let totals = match (kernel, Meminfo::current()) {
+        (Some(kernel), Ok(memory)) => totals(&kernel.total, &memory, root),
+        _ => root,
+    };
     let top = kubelet.cgroups.top_path();
     let mut sample = NodeSample {
         machine: group(GroupKind::Machine, "/".to_owned(), totals),
         all_pods: group(GroupKind::AllPods, top.clone(), kubelet.cgroups.counters(&top, wanted)),
-        own_process: own_process(&read("/proc/self/stat"), &read("/proc/self/status"), boot),
+        own_process: own_process(boot),
         ..NodeSample::default()
     };
 
@@ -39,53 +42,45 @@ pub fn sample(kubelet: &Kubelet, wanted: CounterSet) -> NodeSample {
     sample
 }
 
-fn read(path: &str) -> String {
-    std::fs::read_to_string(path).unwrap_or_default()
-}
-
-/// A line of `/proc/meminfo` or `/proc/<pid>/status`.
-fn bytes(text: &str, name: &str) -> u64 {
-    u64::try_from(meminfo(text, name)).unwrap_or(0)
+fn nanos(ticks: u64) -> u64 {
+    ticks * (1_000_000_000 / procfs::ticks_per_second())
 }
 
 /// The root group of version 2 lacks most files, so the totals come from `/proc`.
-fn totals(stat: &str, memory: &str, root: CgroupCounters) -> CgroupCounters {
-    let ticks = stat.lines().next().unwrap_or_default().split_whitespace().skip(1).flat_map(str::parse::<u64>);
+fn totals(cpu: &CpuTime, memory: &Meminfo, root: CgroupCounters) -> CgroupCounters {
     // All times except idle and I/O wait.
-    let busy: u64 = ticks.take(8).enumerate().filter(|(at, _)| !matches!(at, 3 | 4)).map(|(_, ticks)| ticks).sum();
-
-    let [total, available, anonymous, swap, swap_free] =
-        ["MemTotal", "MemAvailable", "AnonPages", "SwapTotal", "SwapFree"].map(|name| bytes(memory, name));
-    let working_set = total.saturating_sub(available);
+    let busy = cpu.user + cpu.nice + cpu.system + [cpu.irq, cpu.softirq, cpu.steal].into_iter().flatten().sum::<u64>();
+    let anonymous = memory.anon_pages.unwrap_or(0);
+    let working_set = memory.mem_total.saturating_sub(memory.mem_available.unwrap_or(memory.mem_free));
     CgroupCounters {
-        cpu_nanos: Some(busy * TICK_NANOS),
+        cpu_nanos: Some(nanos(busy)),
         memory: Some(working_set.max(anonymous + root.cache.unwrap_or(0))),
         working_set: Some(working_set),
-        memory_limit: Some(total),
+        memory_limit: Some(memory.mem_total),
         rss: Some(anonymous),
-        swap: Some(swap.saturating_sub(swap_free)),
-        swap_limit: Some(swap),
+        swap: Some(memory.swap_total.saturating_sub(memory.swap_free)),
+        swap_limit: Some(memory.swap_total),
         ..root
     }
 }
 
-/// The fields have the numbers of proc_pid_stat(5).
-fn own_process(stat: &str, status: &str, boot: Option<Timestamp>) -> Option<MeasuredGroup> {
-    // The second field is the program's name, which may contain anything.
-    let (_, from_third) = stat.rsplit_once(')')?;
-    let field = |number: usize| from_third.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
+fn own_process(boot: Option<Timestamp>) -> Option<MeasuredGroup> {
+    let process = Process::myself().ok()?;
+    let Stat { utime, stime, minflt, majflt, starttime, .. } = process.stat().ok()?;
+    let status = process.status().ok()?;
+    let [resident, rss, swap] = [status.vmrss, status.rssanon, status.vmswap].map(|kibibytes| Some(kibibytes? * 1024));
 
     let counters = CgroupCounters {
-        cpu_nanos: Some((field(14)? + field(15)?) * TICK_NANOS),
-        memory: Some(bytes(status, "VmRSS")),
-        working_set: Some(bytes(status, "VmRSS")),
-        rss: Some(bytes(status, "RssAnon")),
-        swap: Some(bytes(status, "VmSwap")),
-        page_faults: Some(field(10)? + field(12)?),
-        major_page_faults: field(12),
+        cpu_nanos: Some(nanos(utime + stime)),
+        memory: resident,
+        working_set: resident,
+        rss,
+        swap,
+        page_faults: Some(minflt + majflt),
+        major_page_faults: Some(majflt),
         ..CgroupCounters::default()
     };
-    let after_boot = SignedDuration::from_nanos(i64::try_from(field(22)? * TICK_NANOS).ok()?);
+    let after_boot = SignedDuration::from_nanos(nanos(starttime).cast_signed());
     let started = boot.and_then(|boot| boot.checked_add(after_boot).ok());
     Some(MeasuredGroup { counters, started, ..MeasuredGroup::new(GroupKind::OwnProcess, String::new()) })
 }
@@ -106,18 +101,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_files_of_proc_give_the_counters() {
-        let memory = "MemTotal: 10 kB\nMemAvailable: 6 kB\nAnonPages: 3 kB\nSwapTotal: 8 kB\nSwapFree: 7 kB\n";
-        let all = totals("cpu  1 2 3 100 100 4 5 6 100 100\n", memory, CgroupCounters::default());
-        assert_eq!(
-            [all.cpu_nanos, all.working_set, all.swap, all.swap_limit],
-            [210_000_000, 4096, 1024, 8192].map(Some)
-        );
+    fn this_process_is_a_part_of_the_machine() {
+        let kernel = KernelStats::current().unwrap();
+        let boot = Timestamp::from_second(kernel.btime.cast_signed()).unwrap();
+        let all = totals(&kernel.total, &Meminfo::current().unwrap(), CgroupCounters::default());
+        let own = own_process(Some(boot)).unwrap();
 
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 0 2 0 150 100 0 0 20 0 1 0 4200 8192 300";
-        let own = own_process(stat, "VmRSS:\t 12 kB\nRssAnon:\t 4 kB\n", Some(Timestamp::UNIX_EPOCH)).unwrap();
-        let CgroupCounters { cpu_nanos, working_set, rss, page_faults, .. } = own.counters;
-        assert_eq!([cpu_nanos, working_set, rss, page_faults], [2_500_000_000, 12_288, 4096, 92].map(Some));
-        assert_eq!(own.started.map(Timestamp::as_second), Some(42));
+        assert!(own.counters.cpu_nanos < all.cpu_nanos);
+        assert!((1 << 20..all.memory_limit.unwrap()).contains(&own.counters.working_set.unwrap()));
+        assert!((boot..Timestamp::now()).contains(&own.started.unwrap()));
     }
 }

@@ -1,6 +1,9 @@
 //! The traffic of a network namespace.
 
-use std::fs::read_to_string;
+use std::collections::HashMap;
+
+use procfs::net::{DeviceStatus, RouteEntry};
+use procfs::process::Process;
 
 /// The interface of every pod, and the only one that upstream takes for the main one.
 const USUAL: &str = "eth0";
@@ -28,16 +31,15 @@ pub struct TrafficCounters {
 
 impl NetworkSample {
     pub fn of_process(id: u32) -> Option<Self> {
-        let text = read_to_string(format!("/proc/{id}/net/dev")).ok()?;
-        Some(Self { interfaces: interfaces(&text), main: USUAL.to_owned() })
+        let devices = Process::new(id.cast_signed()).ok()?.dev_status().ok()?;
+        Some(Self { interfaces: interfaces(devices), main: USUAL.to_owned() })
     }
 
     /// Few machines still have an `eth0`, so the default route names the main interface.
     pub fn of_machine() -> Option<Self> {
-        let read = |file| read_to_string(format!("/proc/self/net/{file}"));
-        let interfaces = interfaces(&read("dev").ok()?);
-        let main = with_default_route(&read("route").unwrap_or_default()).unwrap_or(USUAL).to_owned();
-        Some(Self { interfaces, main })
+        let main =
+            procfs::net::route().ok()?.into_iter().find(is_default).map_or(USUAL.to_owned(), |route| route.iface);
+        Some(Self { interfaces: interfaces(procfs::net::dev_status().ok()?), main })
     }
 
     pub fn main_interface(&self) -> Option<&InterfaceCounters> {
@@ -45,47 +47,51 @@ impl NetworkSample {
     }
 }
 
-/// Reads `/proc/<pid>/net/dev`.
-fn interfaces(text: &str) -> Vec<InterfaceCounters> {
-    let lines = text.lines().filter_map(|line| line.trim_start().split_once(':'));
-    let shown = lines.filter(|(name, _)| *name != "lo" && !name.starts_with("veth"));
-    let read = |(name, counts): (&str, &str)| {
-        let counts: Vec<u64> = counts.split_whitespace().flat_map(str::parse).collect();
-        let from = |column: usize| {
-            let &[bytes, packets, errors, dropped] = counts.get(column..)?.first_chunk::<4>()?;
-            Some(TrafficCounters { bytes, packets, errors, dropped })
-        };
-        Some(InterfaceCounters { name: name.to_owned(), received: from(0)?, sent: from(8)? })
-    };
-    shown.filter_map(read).collect()
+/// In the order of their names.
+fn interfaces(devices: HashMap<String, DeviceStatus>) -> Vec<InterfaceCounters> {
+    let shown = devices.into_values().filter(|device| device.name != "lo" && !device.name.starts_with("veth"));
+    let mut all = Vec::from_iter(shown.map(InterfaceCounters::from));
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    all
 }
 
-/// Reads `/proc/<pid>/net/route`, in which the best route to a destination comes first.
-fn with_default_route(text: &str) -> Option<&str> {
-    text.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [name, "00000000", _, _, _, _, _, "00000000", ..] => Some(name),
-        _ => None,
-    })
+impl From<DeviceStatus> for InterfaceCounters {
+    fn from(device: DeviceStatus) -> Self {
+        let received = TrafficCounters {
+            bytes: device.recv_bytes,
+            packets: device.recv_packets,
+            errors: device.recv_errs,
+            dropped: device.recv_drop,
+        };
+        let sent = TrafficCounters {
+            bytes: device.sent_bytes,
+            packets: device.sent_packets,
+            errors: device.sent_errs,
+            dropped: device.sent_drop,
+        };
+        Self { name: device.name, received, sent }
+    }
+}
+
+/// The kernel lists the best route to a destination first. A VPN's route for half of all addresses has the same destination.
+fn is_default(route: &RouteEntry) -> bool {
+    route.destination.is_unspecified() && route.mask.is_unspecified()
 }
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromRead as _;
+    use procfs::net::InterfaceDeviceStatus;
+
     use super::*;
 
     #[test]
     fn interfaces_are_read_without_loopback() {
         let counts = "1 2 3 4 0 0 0 0 5 6 7 8 0 0 0 0";
-        let text = format!("Inter-|  Receive |  Transmit\n    lo: {counts}\n  eth0: {counts}\nveth1: {counts}\n");
+        let text = format!("Inter-|\n face |\n    lo: {counts}\n  eth0: {counts}\nveth1: {counts}\n");
+        let devices = InterfaceDeviceStatus::from_read(text.as_bytes()).unwrap().0;
         let received = TrafficCounters { bytes: 1, packets: 2, errors: 3, dropped: 4 };
         let sent = TrafficCounters { bytes: 5, packets: 6, errors: 7, dropped: 8 };
-        assert_eq!(interfaces(&text), [InterfaceCounters { name: "eth0".to_owned(), received, sent }]);
-    }
-
-    #[test]
-    fn the_half_route_of_a_vpn_is_no_default_route() {
-        let text = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\n\
-                    tun0\t00000000\t0100080A\t0003\t0\t0\t0\t00000080\t0\n\
-                    enp1s0\t00000000\t010200C0\t0003\t0\t0\t100\t00000000\t0\n";
-        assert_eq!(with_default_route(text), Some("enp1s0"));
+        assert_eq!(interfaces(devices), [InterfaceCounters { name: "eth0".to_owned(), received, sent }]);
     }
 }
