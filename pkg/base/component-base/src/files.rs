@@ -1,9 +1,16 @@
-//! Reads files and directories that may be missing. Any other failure is an error that names the path, because a file
-//! that cannot be read must never pass for an empty one.
+//! Reads files and directories that may be missing. Any other failure is an error or a problem that names the path,
+//! because a file that cannot be read must never pass for an empty one.
 
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::Path;
+
+use crate::lasting::ProblemKind;
+
+const UNREADABLE: ProblemKind = ProblemKind::standing(
+    "FileUnreadable",
+    "Repair that file or its disk. If the problem stays, run `systemctl restart UNIT` on that machine; its pods keep running.",
+);
 
 /// The outcome of any read of `path`, such as `File::open` or `fs::metadata`; `None` if the path is missing.
 pub fn optional<T>(path: &Path, outcome: io::Result<T>) -> io::Result<Option<T>> {
@@ -12,6 +19,18 @@ pub fn optional<T>(path: &Path, outcome: io::Result<T>) -> io::Result<Option<T>>
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))),
     }
+}
+
+/// Like [`optional`], for a component that must go on without the file. An error gives `None`, and is a problem in the
+/// status until the path is read again.
+pub fn or_problem<T>(path: &Path, outcome: io::Result<T>) -> Option<T> {
+    let subject = path.to_string_lossy();
+    let outcome = optional(path, outcome);
+    match &outcome {
+        Ok(_) => UNREADABLE.end(&subject),
+        Err(error) => UNREADABLE.note(&subject, format_args!("it {error}")),
+    }
+    outcome.ok().flatten()
 }
 
 /// The contents of a file; `None` if it is missing.
@@ -49,5 +68,17 @@ mod tests {
         assert_eq!(entries(&file).unwrap_err().kind(), io::ErrorKind::NotADirectory);
         let error = read(&directory).unwrap_err().to_string();
         assert!(error.starts_with(&format!("cannot read {}: Is a directory", directory.path().display())), "{error}");
+    }
+
+    #[test]
+    fn an_unreadable_file_is_a_problem_until_it_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("resolv.conf");
+        let is_listed = || crate::lasting::current().iter().any(|it| it.cause.contains(&*path.to_string_lossy()));
+        fs::create_dir(&path).unwrap();
+        assert!(or_problem(&path, fs::read(&path)).is_none() && is_listed());
+
+        fs::remove_dir(&path).unwrap();
+        assert!(or_problem(&path, fs::read(&path)).is_none() && !is_listed());
     }
 }

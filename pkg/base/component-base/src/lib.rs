@@ -20,6 +20,7 @@ pub mod programs;
 pub mod proxy;
 pub mod rate_limit;
 pub mod release;
+pub mod resolv_conf;
 pub mod sockets;
 mod spawn;
 pub mod task;
