@@ -14,8 +14,8 @@ use kubelet::config::{CloudProvider, RuntimeChoice};
 use kubelet::containerd::runtimes::LABEL_PREFIX;
 use kubelet_base::machine::MachineInfo;
 use kubelet_images::peers::ImagePeers;
+use migrations::InertAddressFlags;
 
-use crate::addresses::EarlierAddressFlags;
 use crate::cni_directories::CniDirectories;
 use crate::labels::{parse_label, parse_taint};
 use crate::node::{KubeletTls, LocalNode};
@@ -34,7 +34,7 @@ pub fn configure(
     config.cloud = CloudProvider {
         is_external: options.cloud_provider.is_some(),
         has_chosen_addresses: options.node_ip.is_some()
-            || EarlierAddressFlags::read(data_dir, options, None)?.interface(options).is_some(),
+            || crate::addresses::interface(options, &InertAddressFlags::read(data_dir)?).is_some(),
         provider_id: options.provider_id.clone(),
     };
     config.secrets.are_in_memory = true;
@@ -100,7 +100,7 @@ pub fn start(
     let tls = pki::tls::server_config(&to.tls.identity, to.tls.clients.roots().clone())?;
     if node.is_server && !node.options.resources.has_reservation() {
         let capacity = MachineInfo::read(&config.root_dir)?.memory;
-        config.reservations.kube.resources.memory = crate::server_memory::reserve(&node.data_dir, capacity)?;
+        config.reservations.kube.resources.memory = crate::server_memory::reserved_bytes(&node.data_dir, capacity);
     }
     if !node.has_other_plugin() {
         let recorder = client::Recorder::new(to.client.clone(), "coracle-cni", &node.name, shutdown);

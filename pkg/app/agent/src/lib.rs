@@ -44,9 +44,9 @@ use host::moves::AddressFollower;
 use host::{identity, memory, requirements, service};
 use join::node::{AgentConfig, JoinedNode};
 use join::redirection::JoinRedirection;
+use migrations::InertAddressFlags;
 use tokio::sync::watch;
 
-use crate::addresses::EarlierAddressFlags;
 use crate::checked_node::CheckedNode;
 use crate::components::NodeClients;
 use crate::copied_machine::CopyCheck;
@@ -57,6 +57,7 @@ use crate::tunnel_keeper::TunnelKeeper;
 pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         host::restart::reap_earlier_children();
+        migrations::upgrade(&options.common.data_dir, &addresses::present_flags(&options.node, None))?;
         let redirection = follow_rejoin(&mut options)?;
         // The flags and the machine are checked before anything is written.
         let (node, passed) = check(&options, CheckOccasion::Start).await?;
@@ -81,11 +82,11 @@ pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<
         }
         let info = &joined.info;
         node.network.adopt(info);
-        let earlier = EarlierAddressFlags::read(data_dir, &options.node, None)?;
-        earlier.save(data_dir);
+        migrations::initialize(data_dir)?;
         passed.record();
+        let inert = InertAddressFlags::read(data_dir)?;
         node.ips =
-            earlier.node_addresses(&options.node, node.network.cluster_cidr.families(), Some(&options.server))?;
+            addresses::of_node(&options.node, &inert, node.network.cluster_cidr.families(), Some(&options.server))?;
         node.options.flannel_backend = Some(info.flannel_backend.clone());
         node.options.images.embedded_registry |= info.embedded_registry;
         node.disable.extend(info.disabled.iter().cloned());
@@ -212,10 +213,10 @@ async fn serve(node: &LocalNode, checked: CheckedNode, joined: JoinedNode, serve
 fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
     // The servers tell later which network the cluster has.
     let network = NetworkOptions::default();
-    let earlier = EarlierAddressFlags::read(&options.common.data_dir, &options.node, None)?;
+    let inert = InertAddressFlags::read(&options.common.data_dir)?;
     Ok(LocalNode {
         name: identity::node_name(options.node.node_name.as_deref())?,
-        ips: earlier.node_addresses(&options.node, Family::BOTH.into_iter(), None)?,
+        ips: addresses::of_node(&options.node, &inert, Family::BOTH.into_iter(), None)?,
         data_dir: options.common.data_dir.clone(),
         network,
         options: options.node.clone(),

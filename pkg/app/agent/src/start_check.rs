@@ -51,7 +51,7 @@ impl StartCheck {
         let earlier = has_run.then(|| read_values(&passed.file));
         let mut check = Self { occasion, earlier, errors: Vec::new(), passed };
 
-        check.require(host::k3s_directory::refuse(&common.data_dir));
+        check.require(migrations::check(&common.data_dir).map_err(Into::into));
         check.require(can_create_in(&common.data_dir).with_context(|| in_flag("data-dir", &common.data_dir)));
         check.require_of_new("data-dir", [common.data_dir.display()], |_| has_no_tilde("data-dir", &common.data_dir));
         check.require_of_new("log-level", [&common.log_level], |filter| log_filter::check(filter));

@@ -42,6 +42,7 @@ pub fn run(options: &ServerOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
 async fn reset_or_restore(options: &ServerOptions) -> anyhow::Result<()> {
     options.network.check()?;
     let data_dir = &options.common.data_dir;
+    migrations::check(data_dir)?;
     let flag = data_dir.join("server").join(RESET_FLAG);
     if flag.exists() {
         bail!(

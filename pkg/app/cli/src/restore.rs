@@ -42,6 +42,7 @@ pub fn restore_archive(
     data_dir: &Path,
     mut steps: RestoreStepPrinter,
 ) -> anyhow::Result<()> {
+    migrations::check(data_dir)?;
     let header = archive.header.clone();
     let place = if header.node.is_empty() { String::new() } else { format!(" on {:?}", header.node) };
     println!("Restoring {}, saved {}{place}.", path.display(), format_time(header.created));

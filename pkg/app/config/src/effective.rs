@@ -84,7 +84,7 @@ impl EffectiveSettings {
             }
         }
 
-        let own = OwnSettings::new(&saved.server, &now, Some(&saved), &saved.record, &RULES);
+        let own = OwnSettings::new(&saved.server, &now, Some(&saved), &RULES);
         let record = LocalUnset::read(&data_dir).unwrap_or_default().applied_to(&saved.record, &saved.server, &RULES);
         let values = own.start(&record, &RULES).wanted;
         for (key, rules) in RULES.rules.iter().filter(|(key, _)| values.get(*key) != own.files.get(*key)) {

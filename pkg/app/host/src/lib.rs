@@ -9,7 +9,6 @@ pub mod finding;
 pub mod host_names;
 pub mod identity;
 pub mod interfaces;
-pub mod k3s_directory;
 pub mod memory;
 pub mod moves;
 pub mod network_trial;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use cni::program::answer;
 use component_base::cleanup::{Unmount, remove_tree, unmount_below};
 use component_base::{durable, mountinfo, programs};
-use host::k3s_directory::K3S_FILES;
+use migrations::K3S_FILES;
 
 use crate::directories::{NodeDirectories, mounts_inside, resolved};
 use crate::install::{bundle, manual};

@@ -2,22 +2,18 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use agent::addresses::EarlierAddressFlags;
 use config::ServerOptions;
-
-pub fn earlier_flags(options: &ServerOptions) -> anyhow::Result<EarlierAddressFlags> {
-    EarlierAddressFlags::read(&options.common.data_dir, &options.node, options.api.advertise_address)
-}
+use migrations::InertAddressFlags;
 
 /// The endpoint of the Service `kubernetes`: as in k3s, `--advertise-address`, `--node-external-ip` or the `node`'s address.
-pub fn of_api(options: &ServerOptions, earlier: &EarlierAddressFlags, node: IpAddr) -> IpAddr {
+pub fn of_api(options: &ServerOptions, inert: &InertAddressFlags, node: IpAddr) -> IpAddr {
     if let Some(given) = options.api.advertise_address {
         return given;
     }
 
     let external = &options.node.node_external_ip;
     // A rehearsal may have the configuration of production.
-    if options.is_rehearsal || *external == earlier.node_external_ip {
+    if options.is_rehearsal || *external == inert.node_external_ip {
         return node;
     }
     external.iter().copied().find(|address| address.is_ipv4() == node.is_ipv4()).unwrap_or(node)
@@ -25,13 +21,14 @@ pub fn of_api(options: &ServerOptions, earlier: &EarlierAddressFlags, node: IpAd
 
 /// The store is on the `node`'s address. If `--advertise-address` is the only flag about addresses, it names the interface
 /// for the store too.
-pub fn of_store(options: &ServerOptions, earlier: &EarlierAddressFlags, node: IpAddr) -> SocketAddr {
+pub fn of_store(options: &ServerOptions, inert: &InertAddressFlags, node: IpAddr) -> SocketAddr {
     let flags = &options.node;
-    let has_others =
-        flags.node_ip.is_some() || earlier.interface(flags).is_some() || !flags.node_external_ip.is_empty();
+    let has_others = flags.node_ip.is_some()
+        || agent::addresses::interface(flags, inert).is_some()
+        || !flags.node_external_ip.is_empty();
     let address = match options.api.advertise_address {
         // With `--bind-address`, the store listens nowhere else.
-        Some(given) if !has_others || given == options.api.bind_address || earlier.advertise_address == Some(given) => {
+        Some(given) if !has_others || given == options.api.bind_address || inert.advertise_address == Some(given) => {
             given
         }
         _ => node,
@@ -52,13 +49,15 @@ mod tests {
     fn start(data_dir: &Path, flags: &str) -> String {
         let line = ["coracle", "server", "-d", data_dir.to_str().unwrap()].into_iter().chain(flags.split_whitespace());
         let Command::Server(options) = Cli::parse_from(line).command else { panic!("no server") };
-        let earlier = earlier_flags(&options).unwrap();
-        earlier.save(data_dir);
+        let present = agent::addresses::present_flags(&options.node, options.api.advertise_address);
+        migrations::upgrade(data_dir, &present).unwrap();
+        migrations::initialize(data_dir).unwrap();
+        let inert = InertAddressFlags::read(data_dir).unwrap();
         std::fs::create_dir_all(data_dir.join("agent/kubelet")).unwrap();
 
         let node = IpAddr::from([10, 0, 0, 1]);
-        let interface = earlier.interface(&options.node).unwrap_or("-");
-        format!("{} {} {interface}", of_api(&options, &earlier, node), of_store(&options, &earlier, node).ip())
+        let interface = agent::addresses::interface(&options.node, &inert).unwrap_or("-");
+        format!("{} {} {interface}", of_api(&options, &inert, node), of_store(&options, &inert, node).ip())
     }
 
     #[test]

@@ -4,7 +4,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
-use agent::addresses::EarlierAddressFlags;
 use agent::node::LocalNode;
 use anyhow::Context as _;
 use client::{Client, Informers};
@@ -12,6 +11,7 @@ use component_base::Shutdown;
 use component_base::clock::SystemClock;
 use config::ServerOptions;
 use families::PerFamily;
+use migrations::InertAddressFlags;
 use pki::renewal::{ServerCertificates, ServerNames};
 use pki::{Pki, Sans};
 use storage::PEER_SERVER_NAME;
@@ -48,7 +48,7 @@ pub struct ServerContext {
     /// The addresses of the node, and the one at which other machines reach its API. They follow the machine.
     pub node_ips: watch::Sender<PerFamily<IpAddr>>,
     pub advertised: watch::Sender<IpAddr>,
-    pub earlier_flags: EarlierAddressFlags,
+    pub inert_flags: InertAddressFlags,
     pub pki: Pki,
     pub certificates: ServerCertificates,
     pub authentication: AuthenticationSetup,
@@ -70,7 +70,7 @@ impl ServerContext {
             .with_context(|| format!("cannot create --data-dir {}", data_dir.display()))?;
         std::fs::set_permissions(data_dir, std::fs::Permissions::from_mode(0o700))
             .with_context(|| format!("--data-dir {}", data_dir.display()))?;
-        let earlier_flags = addresses::earlier_flags(&options)?;
+        let inert_flags = InertAddressFlags::read(data_dir)?;
         let names = server_names(&options, node);
         let api_server = names.api_server.clone();
         let key_file = options.encryption.secrets_encryption_key_file.as_deref();
@@ -91,8 +91,8 @@ impl ServerContext {
             node_name: node.name.clone(),
             first_ips: node.ips,
             node_ips: watch::Sender::new(node.ips),
-            advertised: watch::Sender::new(addresses::of_api(&options, &earlier_flags, *node.ips.primary())),
-            earlier_flags,
+            advertised: watch::Sender::new(addresses::of_api(&options, &inert_flags, *node.ips.primary())),
+            inert_flags,
             pki,
             certificates,
             authentication,

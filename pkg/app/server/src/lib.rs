@@ -99,11 +99,12 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
         let started = Instant::now();
         host::restart::reap_earlier_children();
         let mut options = options.with_implied();
+        let address_flags = agent::addresses::present_flags(&options.node, options.api.advertise_address);
+        migrations::upgrade(&options.common.data_dir, &address_flags)?;
         let addresses = VirtualAddresses::default();
         own_cluster::announce(&options, &addresses.heartbeats).await;
         let redirection = own_cluster::follow_rejoin(&mut options)?;
         own_cluster::follow_successor(&mut options).await?;
-        host::k3s_directory::refuse(&options.common.data_dir)?;
         own_cluster::follow_used_cluster(&mut options).await?;
         own_cluster::find_at_vip(&mut options, &addresses.heartbeats).await?;
         let (settings, options) = StartSettings::find(options).await?;

@@ -1,6 +1,5 @@
 //! The node beside this server.
 
-use agent::addresses::EarlierAddressFlags;
 use agent::node::{KubeletTls, KubeletTlsSource, LocalNode};
 use client::{Api, Client, Informers, WatchScope};
 use component_base::Shutdown;
@@ -10,9 +9,10 @@ use families::HasFamily as _;
 use host::identity;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
+use migrations::InertAddressFlags;
 
 use crate::context::ServerContext;
-use crate::{addresses, kubeconfig, silent_nodes};
+use crate::{kubeconfig, silent_nodes};
 
 /// Labels a node that also runs the control plane, as k3s does.
 pub const CONTROL_PLANE_LABEL: &str = failover::suspicion::SERVER_LABEL;
@@ -23,19 +23,19 @@ pub fn may_move(options: &ServerOptions) -> bool {
 }
 
 /// Whether this server, while it is alone, may change its interface or work without a network.
-pub fn may_roam(options: &ServerOptions, earlier: &EarlierAddressFlags) -> bool {
-    may_move(options) && options.member.server.is_none() && earlier.interface(&options.node).is_none()
+pub fn may_roam(options: &ServerOptions, inert: &InertAddressFlags) -> bool {
+    may_move(options) && options.member.server.is_none() && agent::addresses::interface(&options.node, inert).is_none()
 }
 
 pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
     let families = options.network.cluster_cidr.families();
-    let earlier = addresses::earlier_flags(options)?;
-    let ips = earlier.node_addresses(&options.node, families, options.member.server.as_deref())?;
+    let inert = InertAddressFlags::read(&options.common.data_dir)?;
+    let ips = agent::addresses::of_node(&options.node, &inert, families, options.member.server.as_deref())?;
     let is_offline = ips.primary().is_loopback();
     let first = options.network.cluster_cidr.primary().family();
     let node = LocalNode {
         name: identity::node_name(options.node.node_name.as_deref())?,
-        ips: if is_offline && may_roam(options, &earlier) { host::moves::or_offline(ips, first) } else { ips },
+        ips: if is_offline && may_roam(options, &inert) { host::moves::or_offline(ips, first) } else { ips },
         data_dir: options.common.data_dir.clone(),
         network: options.network.clone(),
         options: options.node.clone(),

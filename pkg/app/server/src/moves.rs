@@ -39,8 +39,8 @@ fn configured_hosts(options: &ServerOptions) -> Vec<String> {
 
 async fn follow(context: Arc<ServerContext>, mut node: LocalNode, storage: Storage) -> anyhow::Result<()> {
     let options = &context.options;
-    let earlier = &context.earlier_flags;
-    let may_roam = local_node::may_roam(options, earlier);
+    let inert = &context.inert_flags;
+    let may_roam = local_node::may_roam(options, inert);
     let mut follower = AddressFollower::new(context.first_ips, options.network.cluster_cidr.families().collect());
 
     loop {
@@ -56,8 +56,8 @@ async fn follow(context: Arc<ServerContext>, mut node: LocalNode, storage: Stora
 
         context.rename_certificates(&node)?;
 
-        storage.move_to(addresses::of_store(options, earlier, *node.ips.primary()).to_string());
-        context.advertised.send_replace(addresses::of_api(options, earlier, *node.ips.primary()));
+        storage.move_to(addresses::of_store(options, inert, *node.ips.primary()).to_string());
+        context.advertised.send_replace(addresses::of_api(options, inert, *node.ips.primary()));
         context.node_ips.send_replace(node.ips);
     }
 }

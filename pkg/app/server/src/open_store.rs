@@ -42,7 +42,7 @@ pub async fn open(
     joining: Option<JoiningServer>,
 ) -> anyhow::Result<Storage> {
     let options = &context.options;
-    let advertise = addresses::of_store(options, &context.earlier_flags, *context.first_ips.primary()).to_string();
+    let advertise = addresses::of_store(options, &context.inert_flags, *context.first_ips.primary()).to_string();
     let mut config = storage::Config::new(options.common.data_dir.join("server/db"));
     if let Some(listener) = listener {
         let (server, client) = context.pki.peer_configs(context.certificates.peer())?;
@@ -75,7 +75,7 @@ pub async fn open(
         joining.finish(&storage, &advertise, options.member.non_voting).await?;
     }
     // A refused join must leave no file behind.
-    context.earlier_flags.save(&options.common.data_dir);
+    migrations::initialize(&options.common.data_dir)?;
     // The only voter has taken over by a reset.
     let voters = storage.voter_ids();
     if options.member.non_voting && voters.len() > 1 && voters.contains(&storage.node_id()) {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use component_base::task::spawn;
 use membership::{removal, wait_for_others};
-use storage::Storage;
+use storage::{Storage, StorageError};
 
 use crate::context::ServerContext;
 use crate::{clients, join_tokens, keys};
@@ -29,6 +29,15 @@ pub async fn reach(
     if keys::check_secrets(context, storage).is_err() {
         catching_up.await?;
         keys::check_secrets(context, storage)?;
+    }
+    while let Err(error) = migrations::upgrade_store(storage).await {
+        if let StorageError::NoSpace(_) = error {
+            // Only a server that runs lets the user make room. Its next start tries again.
+            tracing::error!(%error, "cannot migrate the store; restart this server when the store has room");
+            break;
+        }
+        let may_pass = matches!(error, StorageError::Unconfirmed | StorageError::Unavailable(_));
+        wait_to_retry(storage, may_pass.then_some(503), error.into()).await?;
     }
     while let Err(error) = server.start().await {
         wait_to_retry(storage, Some(error.code()), anyhow!("{error}")).await?;

@@ -54,7 +54,7 @@ pub async fn stand_aside(
     service::notify("READY=1");
 
     let (_, tls) = context.pki.peer_configs(context.certificates.peer())?;
-    let own = addresses::of_store(options, &context.earlier_flags, *context.first_ips.primary()).to_string();
+    let own = addresses::of_store(options, &context.inert_flags, *context.first_ips.primary()).to_string();
     let reporting = async {
         while CopyRefusal::path(&options.common.data_dir).exists() {
             if let Err(error) = report_copy(&refusal.owner, &tls, &refusal.original, &own).await {

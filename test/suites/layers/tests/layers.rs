@@ -64,7 +64,7 @@ const LAYERS: &[(u8, &[&str])] = &[
             "virtual-ip",
         ],
     ),
-    (5, &["apiserver", "backup-coverage", "succession", "volume-relay"]),
+    (5, &["apiserver", "backup-coverage", "migrations", "succession", "volume-relay"]),
     (6, &["availability", "health", "host", "import"]),
     (6, &["host-firewall", "pod-checks"]),
     (7, &["config", "recovery"]),

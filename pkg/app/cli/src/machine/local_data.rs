@@ -15,8 +15,15 @@ use volume_plan::survey::path_of;
 use crate::output::printable;
 
 /// What Coracle itself writes directly into the data directory. Any other file there is somebody's data.
-const OWN_FILES: [&str; 6] =
-    ["agent.log", "server.log", "rejoin.json", "server-addresses", "started-with.json", "address-flags.json"];
+const OWN_FILES: [&str; 7] = [
+    "agent.log",
+    "server.log",
+    "rejoin.json",
+    "server-addresses",
+    "started-with.json",
+    "address-flags.json",
+    migrations::VERSION_FILE,
+];
 
 /// A description, and the place.
 type LocalItem = (String, PathBuf);

@@ -114,7 +114,7 @@ impl Rejoin {
         let data_dir = service.data_dir();
         std::fs::read_dir(&data_dir)
             .with_context(|| format!("{}; run this as root on a machine that has run", data_dir.display()))?;
-        host::k3s_directory::refuse(&data_dir)?;
+        migrations::check(&data_dir)?;
         ensure!(!backup::rehearsal::is_marked(&data_dir), "this machine is a rehearsal, which joins no cluster");
         let problems = &service.settings.problems;
         ensure!(problems.is_empty(), "the service would not start: {}", problems.join("; "));

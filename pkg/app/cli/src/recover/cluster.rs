@@ -149,6 +149,7 @@ fn replace_store(
     server.add_settings(&server.drop_in(), settings)?;
     succession::restored::forget(data_dir)?;
 
+    migrations::check(data_dir)?;
     let restored = restore::restore((&path, archive), replaces, data_dir, SystemClock.wall().as_secs(), &mut drop)?;
     println!("Restored {} objects{}.", restored.objects, describe_aside(restored.aside.as_ref()));
     Ok(restored.owner.cluster)

@@ -96,7 +96,7 @@ impl StartSettings {
 
     /// After a join or a restore, the cluster has yet to check this server's values.
     fn arrive_at(&mut self, record: SettingsRecord) -> anyhow::Result<()> {
-        self.own = OwnSettings::new(&self.own.server, &self.flags.own_settings()?, None, &record, &RULES);
+        self.own = OwnSettings::new(&self.own.server, &self.flags.own_settings()?, None, &RULES);
         self.record = record;
         Ok(())
     }
@@ -113,7 +113,7 @@ impl StartSettings {
 
         let record = saved.as_ref().map(|saved| saved.record.clone()).unwrap_or_default();
         let server = host::identity::node_name(flags.node.node_name.as_deref())?;
-        let mut own = OwnSettings::new(&server, &flags.own_settings()?, saved.as_ref(), &record, &RULES);
+        let mut own = OwnSettings::new(&server, &flags.own_settings()?, saved.as_ref(), &RULES);
         if saved.is_none() {
             own = own.trusted();
         }

@@ -35,25 +35,16 @@ pub struct StartPlan {
 }
 
 impl OwnSettings {
-    /// `given` has all items of each list. `record` is the newest one that the server knows.
-    pub fn new(
-        server: &str,
-        given: &SettingValues,
-        saved: Option<&SavedSettings>,
-        record: &SettingsRecord,
-        book: &RuleBook,
-    ) -> Self {
+    /// `given` has all items of each list.
+    pub fn new(server: &str, given: &SettingValues, saved: Option<&SavedSettings>, book: &RuleBook) -> Self {
         let accepted = saved.map(|saved| saved.own.clone()).unwrap_or_default();
         let mut files = given.clone();
         let mut local_items = Vec::new();
         for (key, value) in &mut files {
             let Some(rules) = book.rules.get(key) else { continue };
-            // The files of 0.4.0 turned such parts off on all servers. That lasts until the item is removed.
-            let earlier = [accepted.get(key), record.value_from_files(key)];
-            let is_shared = |item: &String| earlier.iter().flatten().any(|old| old.texts.contains(item));
             let is_local = |item: &String| rules.local_items.contains(&item.as_str());
             local_items.extend(value.texts.iter().filter(|item| is_local(item)).cloned());
-            value.texts.retain(|item| !is_local(item) || is_shared(item));
+            value.texts.retain(|item| !is_local(item));
         }
         files.retain(|_, value| !value.texts.is_empty());
 

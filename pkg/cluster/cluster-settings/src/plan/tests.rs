@@ -25,29 +25,18 @@ fn parse(pairs: &str) -> SettingValues {
 /// Starts a single server, whose values pass.
 fn start(file: &str, saved: Option<&SavedSettings>, book: &RuleBook) -> SavedSettings {
     let record = saved.map(|saved| saved.record.clone()).unwrap_or_default();
-    let own = OwnSettings::new("a", &parse(file), saved, &record, book);
+    let own = OwnSettings::new("a", &parse(file), saved, book);
     let facts = ClusterFacts { record, members: vec!["a".to_owned()], encrypts: true };
     let goal = own.goals(book).remove(0);
     goal.to_saved(&Proposal::of_files(&facts, &own, &goal, book).unwrap().record, 1, book)
 }
 
 #[test]
-fn a_file_disables_a_part_only_on_its_machine_but_an_upgrade_turns_nothing_on() {
-    let released = start("disable=ingress,runtimes", None, &book(&[]));
+fn a_file_disables_a_part_only_on_its_machine() {
     let book = book(&["dns", "ingress"]);
-    let cases = [
-        (None, "disable=ingress,runtimes", "disable=runtimes"),
-        (None, "disable=ingress", ""),
-        (Some(&released), "disable=ingress,runtimes", "disable=ingress,runtimes"),
-        (Some(&released), "disable=ingress,dns", "disable=ingress"),
-        (Some(&released), "disable=runtimes", "disable=runtimes"),
-    ];
-    for (saved, file, of_cluster) in cases {
-        assert!(start(file, saved, &book).record.values(&book) == parse(of_cluster), "{file}");
+    for (file, of_cluster) in [("disable=ingress,runtimes", "disable=runtimes"), ("disable=ingress", "")] {
+        assert!(start(file, None, &book).record.values(&book) == parse(of_cluster), "{file}");
     }
-
-    let joiner = OwnSettings::new("b", &released.own, None, &released.record, &book);
-    assert!(joiner.files == released.own);
 }
 
 #[test]
@@ -55,7 +44,7 @@ fn a_protection_does_not_wait_for_a_value_that_reaches_other_machines() {
     let book = book(&[]);
     let saved = start("", None, &book);
     let files = parse("audit=1 backend=1");
-    let own = OwnSettings::new("a", &files, Some(&saved), &saved.record, &book);
+    let own = OwnSettings::new("a", &files, Some(&saved), &book);
     assert!(own.start(&saved.record, &book).cautious == Some(parse("audit=1")));
     assert!(Vec::from_iter(own.goals(&book).into_iter().map(|goal| goal.accepted)) == [files, parse("audit=1")]);
 }

@@ -103,11 +103,6 @@ impl SettingsRecord {
         self.keys.iter().filter_map(row).collect()
     }
 
-    /// The cluster's value, unless a command has set it.
-    pub(crate) fn value_from_files(&self, key: &str) -> Option<&SettingValue> {
-        self.keys.get(key)?.latest("").filter(|latest| latest.source != StatementSource::Command)?.value.as_ref()
-    }
-
     /// Applies a command in a cluster of these servers.
     pub fn change(&mut self, change: &SettingsChange, members: &[String]) {
         for (key, value) in &change.values {

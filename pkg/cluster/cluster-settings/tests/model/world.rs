@@ -111,14 +111,14 @@ impl World {
     pub fn arrive(&mut self, name: &str, mut files: SettingValues) {
         let shared = self.record.values(&BOOK);
         files.retain(|key, own| !["backend", RANGE].contains(&key.as_str()) || own.joined() == text(&shared, key));
-        let saved = OwnSettings::new(name, &files, None, &self.record, &BOOK).to_saved(&self.record, 0, &BOOK);
+        let saved = OwnSettings::new(name, &files, None, &BOOK).to_saved(&self.record, 0, &BOOK);
         self.machines.insert(name.to_owned(), Machine { files, saved, unset: LocalUnset::default(), process: None });
         self.start(name);
     }
 
     pub fn start(&mut self, name: &str) {
         let Machine { files, saved, unset, .. } = self.machine(name).clone();
-        let mut own = OwnSettings::new(name, &files, Some(&saved), &saved.record, &BOOK);
+        let mut own = OwnSettings::new(name, &files, Some(&saved), &BOOK);
         own.is_newcomer |= self.has(PlantedBug::OverlooksEdits);
         own.is_refused &= !self.has(PlantedBug::ForgetsRefusal);
         self.machine(name).process = None;

@@ -3,21 +3,17 @@
 
 use std::path::Path;
 
-use anyhow::bail;
+use crate::error::DirectoryError;
 
 /// One file of every k3s server, and one of every k3s node. `coracle-uninstall` looks for them too.
 pub const K3S_FILES: [&str; 2] = ["server/cred/admin.kubeconfig", "agent/k3scontroller.kubeconfig"];
 /// Earlier versions accepted the directory of a k3s agent, and their data must still open.
 const OWN_FILES: [&str; 2] = ["server/db/FORMAT", "agent/cluster"];
 
-/// Call it before the first write to `data_dir`.
-pub fn refuse(data_dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn refuse(data_dir: &Path) -> Result<(), DirectoryError> {
     let find = |files: [&'static str; 2]| files.into_iter().find(|file| data_dir.join(file).exists());
-    if let (Some(file), None) = (find(K3S_FILES), find(OWN_FILES)) {
-        bail!(
-            "--data-dir {} belongs to k3s: it has {file}. Give Coracle a directory of its own; `coracle import` copies the data",
-            data_dir.display()
-        );
+    match (find(K3S_FILES), find(OWN_FILES)) {
+        (Some(file), None) => Err(DirectoryError::OfK3s { data_dir: data_dir.to_owned(), file }),
+        _ => Ok(()),
     }
-    Ok(())
 }

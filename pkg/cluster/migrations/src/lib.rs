@@ -1,0 +1,20 @@
+//! Brings the data of earlier releases into today's form, so that all other code knows only that form.
+//!
+//! It must not know flags or how components start. Start reading at [`upgrade`] for the data directory, and at
+//! [`upgrade_store`] for the store.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod address_flags;
+mod directory;
+mod disabled_parts;
+mod error;
+mod k3s_directory;
+mod store;
+mod volume_requests;
+
+pub use address_flags::InertAddressFlags;
+pub use directory::{NO_RESERVED_MEMORY, VERSION_FILE, check, initialize, upgrade};
+pub use error::DirectoryError;
+pub use k3s_directory::K3S_FILES;
+pub use store::upgrade_store;
