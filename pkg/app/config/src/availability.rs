@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::ServerOptions;
 use crate::joining::AdminOptions;
 use crate::store::StoreOutputFormat;
 
@@ -24,19 +23,4 @@ pub struct AvailabilityOptions {
     pub output: StoreOutputFormat,
     #[command(flatten)]
     pub admin: AdminOptions,
-}
-
-impl ServerOptions {
-    /// The flags of this server that a prediction depends on.
-    pub fn failover_settings(&self) -> availability::FailoverSettings {
-        let has = |part: &str| !self.disable.iter().any(|disabled| disabled == part);
-        availability::FailoverSettings {
-            node_grace_seconds: self.monitor.node_monitor_grace_period.as_secs(),
-            default_toleration_seconds: self.tolerations.default_unreachable_toleration_seconds,
-            makes_spares: has("spare-pods"),
-            checks_peers: has("peer-checks"),
-            shares_images: self.node.images.embedded_registry,
-            has_scheduler_config: self.scheduler_config.is_some(),
-        }
-    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand, value_parser};
-use kubelet::config::ImageGc;
+use kubelet_base::settings::ImageGc;
 use kubelet_images::images::CredentialProviders;
 use kubelet_images::registries::{RegistriesFile, RegistriesFileError};
 

@@ -261,7 +261,7 @@ pub struct ServerOptions {
     /// extenders
     #[arg(long, value_name = "FILE", value_parser = scheduler::read_for_server, help_heading = "Parts")]
     #[arg(add = CLUSTER_LOOPS.file())]
-    pub scheduler_config: Option<Arc<::scheduler::Configuration>>,
+    pub scheduler_config: Option<Arc<scheduler_config::Configuration>>,
     /// Do not run the controllers in this process
     #[arg(long, help_heading = "Parts", add = MACHINE)]
     pub disable_controller_manager: bool,

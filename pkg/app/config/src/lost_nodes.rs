@@ -17,7 +17,7 @@ pub struct MonitorOptions {
     #[arg(add = CLUSTER_LOOPS)]
     pub node_monitor_grace_period: Duration,
     /// Number of finished pods in the cluster above which the oldest are deleted; 0 keeps all
-    #[arg(long, value_name = "COUNT", default_value_t = controller::ENDED_PODS_MAX, help_heading = "Controllers")]
+    #[arg(long, value_name = "COUNT", default_value_t = 12_500, help_heading = "Controllers")]
     #[arg(add = CLUSTER_LOOPS)]
     terminated_pod_gc_threshold: usize,
 }
@@ -73,7 +73,7 @@ fn parse_permit_duration(text: &str) -> Result<Duration, String> {
 
 fn parse_grace(text: &str) -> Result<Duration, String> {
     let grace = crate::parsers::parse_duration(text)?;
-    let least = controller::NODE_GRACE_MIN;
+    let least = failover::suspicion::NODE_GRACE_MIN;
     if grace < least {
         return Err(format!("nodes send a heartbeat every 10s, so the grace period must be at least {least:?}"));
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use families::PerFamily;
+use kubelet_base::settings::ShutdownGrace;
 
 use crate::images::{ContainerdOptions, ImageOptions};
 use crate::lost_nodes::PermitOptions;
@@ -117,7 +118,7 @@ impl NodeOptions {
     }
 
     /// The time that pods get when the machine shuts down; `None` if that is disabled.
-    pub fn shutdown_grace(&self) -> Result<Option<kubelet::shutdown::ShutdownGrace>, ShutdownGraceError> {
+    pub fn shutdown_grace(&self) -> Result<Option<ShutdownGrace>, ShutdownGraceError> {
         let total = self.shutdown_grace_period;
         let critical = self.shutdown_grace_period_critical_pods;
         if total.is_zero() {
@@ -126,7 +127,7 @@ impl NodeOptions {
         if critical > total {
             return Err(ShutdownGraceError { total, critical });
         }
-        Ok(Some(kubelet::shutdown::ShutdownGrace { total, critical }))
+        Ok(Some(ShutdownGrace { total, critical }))
     }
 }
 

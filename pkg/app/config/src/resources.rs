@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
-use kubelet::config::{
-    ContainerSettings, EvictionSettings, EvictionThresholds, LogLimits, PerSignal, Reservations, ReservedResources,
-    SysctlPattern, ThresholdAmount, ThresholdError,
-};
-use kubelet::preconditions::PreflightOptions;
 use kubelet_base::cpu_set::CpuSet;
+use kubelet_base::reservations::{Reservations, ReservedResources};
+use kubelet_base::settings::{ContainerSettings, EvictionSettings, LogLimits, PreflightOptions};
+use kubelet_base::sysctls::SysctlPattern;
+use kubelet_base::thresholds::{EvictionThresholds, PerSignal, ThresholdAmount, ThresholdError};
 
 use crate::parsers::{parse_duration, parse_size};
 use crate::scope::MACHINE;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use scheduler::Configuration;
+use scheduler_config::Configuration;
 
 /// Anything larger is not a configuration file.
 const SIZE_MAX: u64 = 1 << 20;

@@ -30,17 +30,6 @@ pub struct TrustedProxyOptions {
     pub ingress_on_agents: bool,
 }
 
-impl TrustedProxyOptions {
-    pub fn for_gateway(&self) -> gateway::TrustedProxies {
-        let usual = gateway::TrustedProxies::default();
-        gateway::TrustedProxies {
-            by_headers: self.trusted_proxies.clone(),
-            client_header: self.trusted_proxy_header.clone().unwrap_or(usual.client_header),
-            by_protocol: self.proxy_protocol_from.clone(),
-        }
-    }
-}
-
 pub(crate) fn parse_range(text: &str) -> Result<IpNet, &'static str> {
-    gateway::parse_range(text.trim()).ok_or("not an address or a CIDR such as 192.0.2.0/28")
+    families::parse_range(text.trim()).ok_or("not an address or a CIDR such as 192.0.2.0/28")
 }

@@ -185,7 +185,7 @@ impl ClusterAdminApi for JoinApi {
             leader: self.storage().leader(),
             answered_by: self.storage().node_id(),
             node_name: self.node_name.clone(),
-            failover: json!(self.context.current_options().failover_settings()),
+            failover: json!(crate::elected_loops::failover_settings(&self.context.current_options())),
             warnings: store_report::problems(self.storage()),
             rehearsal: self.is_rehearsal,
             service_manager: self_report::service_manager(),

@@ -20,6 +20,18 @@ use crate::snapshots::SnapshotApi;
 use crate::token_signer::token_signer;
 use crate::{clients, local_node, loops, volume_copies};
 
+/// The flags of this server that a prediction of failovers depends on.
+pub fn failover_settings(options: &ServerOptions) -> availability::FailoverSettings {
+    availability::FailoverSettings {
+        node_grace_seconds: options.monitor.node_monitor_grace_period.as_secs(),
+        default_toleration_seconds: options.tolerations.default_unreachable_toleration_seconds,
+        makes_spares: !is_disabled(options, "spare-pods"),
+        checks_peers: !is_disabled(options, "peer-checks"),
+        shares_images: options.node.images.embedded_registry,
+        has_scheduler_config: options.scheduler_config.is_some(),
+    }
+}
+
 /// Starts the scheduler, the controllers and the loop for HelmCharts.
 pub fn start(
     context: &ServerContext,
@@ -67,7 +79,7 @@ pub fn start(
             ended_pods_max: options.monitor.ended_pods_max(),
             root_ca_pem: String::new(),
             identity,
-            failover: Some(options.failover_settings()),
+            failover: Some(failover_settings(options)),
             signers: None,
             token_signer: Some(token_signer(token_issuer(options, context.pki.service_keys()))),
             local_storage: local_storage(options)?,

@@ -6,12 +6,23 @@ use client::election::{Election, lease_timings};
 use component_base::Shutdown;
 use component_base::cleanup::remove_tree;
 use component_base::task::supervise_to_end;
+use config::ServerOptions;
+use gateway::TrustedProxies;
 use host::{data_plane, identity};
 use tokio::sync::watch;
 
 use crate::clients;
 use crate::context::ServerContext;
 use crate::elected_loops::is_disabled;
+
+pub fn trusted_proxies(options: &ServerOptions) -> TrustedProxies {
+    let given = &options.proxies_in_front;
+    TrustedProxies {
+        by_headers: given.trusted_proxies.clone(),
+        client_header: given.trusted_proxy_header.clone().unwrap_or(TrustedProxies::default().client_header),
+        by_protocol: given.proxy_protocol_from.clone(),
+    }
+}
 
 /// Starts the gateway, and returns whether it has its routes. It needs the pod network, so a server without a node has
 /// none.
@@ -45,7 +56,7 @@ pub fn start(
         has_pool: !options.virtual_addresses.load_balancer_addresses.is_empty(),
         wants_load_balancer: is_disabled(options, "servicelb") && options.virtual_addresses.vip.is_none(),
         virtual_address: options.virtual_addresses.vip,
-        trusted_proxies: options.proxies_in_front.for_gateway(),
+        trusted_proxies: trusted_proxies(options),
         nodes: Some(context.pki.client_verifier()),
         is_on_agents: options.proxies_in_front.ingress_on_agents,
         redirects_to_https: options.proxies_in_front.redirect_to_https,

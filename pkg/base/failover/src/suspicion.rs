@@ -3,6 +3,7 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Taint};
 
@@ -18,6 +19,8 @@ pub const SHUTDOWN_MESSAGE: &str = "node is shutting down";
 pub const REPORT: &str = "coracle.io/silent-nodes";
 /// Nodes cannot give this label to themselves, so an agent's report never counts.
 pub const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
+/// The shortest grace period of a node. With a shorter one, one late heartbeat would make it NotReady.
+pub const NODE_GRACE_MIN: Duration = Duration::from_secs(15);
 
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// So many of the longest names fill half of the room for annotations.

@@ -73,8 +73,7 @@ pub use certificates::identity::{has_key as has_node_key, secret_name as node_id
 pub use certificates::sign::CsrSigners;
 pub use load_balancer::{BEHIND_NAT, HostPort, LoadBalancerSettings};
 pub use node::lost as lost_nodes;
-pub use node::silence::{NODE_GRACE, NODE_GRACE_MIN};
-pub use pod_gc::ENDED_MAX as ENDED_PODS_MAX;
+pub use node::silence::NODE_GRACE;
 pub use quota::QuotaUsage;
 pub use replicaset::SparePods;
 pub use service_account_token::{SecretToken, TokenSigner};

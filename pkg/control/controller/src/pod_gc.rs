@@ -18,8 +18,6 @@ use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 const NAME: &str = "pod_gc";
 const WORKERS: usize = 2;
-/// The default number of finished pods that are kept.
-pub const ENDED_MAX: usize = 12_500;
 /// How long a node must be gone before its pods count as lost; it may just be registering again.
 const QUARANTINE: Duration = Duration::from_secs(40);
 /// The API server removes an unscheduled pod right after it has marked it, unless the request breaks off.

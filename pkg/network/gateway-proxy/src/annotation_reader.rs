@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use families::parse_range;
 use ipnet::IpNet;
 
 use crate::notices::EventNotice;
 use crate::protections::may_protect;
-use crate::ranges::parse_range;
 use crate::variables::VariableTemplate;
 
 pub const NGINX: &str = "nginx.ingress.kubernetes.io/";

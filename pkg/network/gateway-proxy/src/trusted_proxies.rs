@@ -149,8 +149,9 @@ fn address_of(node: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use families::parse_range;
+
     use super::*;
-    use crate::ranges::parse_range;
     use crate::site::ListenerAddress;
 
     fn seen(client_header: HeaderName, peer: &str, lines: &str) -> String {

@@ -85,7 +85,6 @@ pub use crate::served_certificates::CertificateFault;
 pub use crate::service_state::{PortState, explain_closed_port, unserved_ingresses};
 pub use crate::survey::{SurveyError, closed_routes};
 use crate::sync::{IngressPorts, RouteController};
-pub use gateway_proxy::ranges::parse_range;
 pub use gateway_proxy::trusted_proxies::TrustedProxies;
 
 #[derive(Clone)]

@@ -9,8 +9,7 @@ use kubelet_base::machine::NodeView;
 use kubelet_base::pod::{PodExt as _, QosClass};
 use kubelet_base::reasons::{EVICTED, PodFailure};
 use kubelet_base::resources;
-
-use crate::sysctls::SysctlPattern;
+use kubelet_base::sysctls::SysctlPattern;
 
 pub mod preemption;
 
@@ -23,7 +22,7 @@ pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &NodeView, sysctls: &[SysctlP
     if ports_conflict(pod, others) {
         return Err(predicate("NodePorts"));
     }
-    crate::sysctls::check(pod, sysctls)?;
+    kubelet_base::sysctls::check(pod, sysctls)?;
     if let Some(os) = pod.pod_spec().os.as_ref().filter(|os| os.name != "linux") {
         let message = format!("Failed to admit pod as the OS field doesn't match node OS: {}", os.name);
         return Err(PodFailure::new("PodOSNotSupported", message));

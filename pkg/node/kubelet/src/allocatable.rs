@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventType::{Normal, Warning};
+use kubelet_base::reservations::ReservedResources;
 use kubelet_base::resources::cpu_shares;
 use kubelet_base::warn_once;
 
 use crate::cgroups::CgroupLimits;
 use crate::kubelet::Kubelet;
-use crate::reservations::ReservedResources;
 
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -45,7 +45,7 @@ async fn enforce(kubelet: &Kubelet) -> io::Result<()> {
     if kubelet.cgroups.working_set_of_pods().is_some_and(|used| used > rest.memory.unsigned_abs()) {
         return Err(io::Error::other("the running pods use more memory than the reservations leave"));
     }
-    let all_pids = crate::thresholds::processes().and_then(|found| i64::try_from(found.capacity).ok());
+    let all_pids = kubelet_base::thresholds::processes().and_then(|found| i64::try_from(found.capacity).ok());
     let limits = CgroupLimits {
         cpu_shares: Some(cpu_shares(rest.cpu_milli)),
         cpu_quota: None,

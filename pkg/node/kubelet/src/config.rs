@@ -8,18 +8,15 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{NodeAddress, Taint};
 use kubelet_base::machine::{MachineInfo, NodeResources};
+use kubelet_base::reservations::Reservations;
+use kubelet_base::settings::{ContainerSettings, EvictionSettings, ImageGc};
 use kubelet_images::containerd;
 use kubelet_images::images::CredentialProviders;
 use kubelet_images::peers::ImagePeers;
 
-pub use crate::logs::rotate::LogLimits;
 use crate::pod_network::PodNetwork;
-pub use crate::pressure::EvictionSettings;
-pub use crate::reservations::{Reservations, ReservedResources};
 use crate::resolv_conf::ResolvConfSource;
 use crate::shutdown;
-pub use crate::sysctls::SysctlPattern;
-pub use crate::thresholds::{EvictionThresholds, PerSignal, ThresholdAmount, ThresholdAmountError, ThresholdError};
 
 /// Where the node has the Secrets and tokens of its pods.
 #[derive(Clone, Debug, Default)]
@@ -38,19 +35,6 @@ pub struct CloudProvider {
     /// The user chose the node's addresses, so that manager has to keep them.
     pub has_chosen_addresses: bool,
     pub provider_id: Option<String>,
-}
-
-/// The rules for the containers of a node.
-#[derive(Clone, Debug, Default)]
-pub struct ContainerSettings {
-    pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
-    /// Containers without a seccomp profile get the runtime's default.
-    pub seccomp_default: bool,
-    /// Burstable containers may use a part of the node's swap.
-    pub limited_swap: bool,
-    /// Containers of Guaranteed pods get whole CPUs for themselves.
-    pub static_cpus: bool,
-    pub logs: LogLimits,
 }
 
 /// The container runtime to use.
@@ -156,30 +140,6 @@ impl Default for Timings {
             node_status: Duration::from_secs(10),
             node_status_report: Duration::from_secs(300),
             relist: Duration::from_secs(300),
-        }
-    }
-}
-
-/// When to remove unused images.
-#[derive(Clone, Copy, Debug)]
-pub struct ImageGc {
-    /// Usage of the image file system in percent.
-    pub high_threshold: u8,
-    pub low_threshold: u8,
-    pub min_age: Duration,
-    /// An image that was unused for so long goes, however much space is free.
-    pub max_age: Option<Duration>,
-    pub interval: Duration,
-}
-
-impl Default for ImageGc {
-    fn default() -> Self {
-        Self {
-            high_threshold: 85,
-            low_threshold: 80,
-            min_age: Duration::from_secs(120),
-            max_age: None,
-            interval: Duration::from_secs(300),
         }
     }
 }

@@ -13,12 +13,12 @@ use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::cpu_set::CpuSet;
 use kubelet_base::pod::{PodExt as _, QosClass, is_sidecar};
+use kubelet_base::reservations::Reservations;
 use kubelet_base::{names, resources, warn_once};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::topology::CpuTopology;
-use crate::reservations::Reservations;
 
 /// The time until a failed change is tried again.
 const RETRY: Duration = Duration::from_secs(10);

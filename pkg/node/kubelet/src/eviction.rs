@@ -11,12 +11,12 @@ use kubelet_base::machine::file_system;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::{EVICTED, PodFailure};
 use kubelet_base::resources;
+use kubelet_base::thresholds::{self, EvictionSignal, ResourceShortage, SignalObservation};
 use kubelet_base::warn_once;
 
 use self::usage::PodUsage;
 use crate::kubelet::Kubelet;
 use crate::pressure::{EvictionTrigger, PressureVerdict};
-use crate::thresholds::{self, EvictionSignal, ResourceShortage, SignalObservation};
 
 mod oom;
 mod storage;

@@ -2,6 +2,7 @@
 
 use kubelet_base::cpu_set::CpuSet;
 use kubelet_base::machine::MachineInfo;
+use kubelet_base::settings::PreflightOptions;
 
 use crate::cgroups::{CgroupManager, CgroupVersion};
 use crate::config::Config;
@@ -41,13 +42,6 @@ pub enum PreflightError {
     SwapIsOn,
     #[error("--protect-kernel-defaults: {name} is {found}, expected {expected}")]
     KernelDefault { name: &'static str, found: String, expected: &'static str },
-}
-
-/// Checks that the user asks for.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct PreflightOptions {
-    pub no_swap: bool,
-    pub kernel_defaults: bool,
 }
 
 /// Checks the cgroups of the reservations. That of Coracle's own service exists only while the service runs.

@@ -3,38 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::thresholds::{
-    EvictionSignal, EvictionThresholds, PerSignal, ResourceShortage, SignalObservation, ThresholdAmount, shortages,
-};
-
-/// When the node evicts pods.
-#[derive(Clone, Debug)]
-pub struct EvictionSettings {
-    /// Below these, a pod goes at once.
-    pub hard: EvictionThresholds,
-    /// Below these, a pod goes after the grace period of the signal.
-    pub soft: EvictionThresholds,
-    pub soft_grace: PerSignal<Duration>,
-    /// The longest time to stop that a pod gets for a soft threshold; zero for the default.
-    pub max_pod_grace: Duration,
-    /// How far a signal must rise above its threshold to end a shortage.
-    pub minimum_reclaim: PerSignal<ThresholdAmount>,
-    /// How long a condition of the node outlasts its shortage.
-    pub transition: Duration,
-}
-
-impl Default for EvictionSettings {
-    fn default() -> Self {
-        Self {
-            hard: EvictionThresholds::default(),
-            soft: EvictionThresholds::none(),
-            soft_grace: PerSignal::default(),
-            max_pod_grace: Duration::ZERO,
-            minimum_reclaim: PerSignal::default(),
-            transition: Duration::ZERO,
-        }
-    }
-}
+use kubelet_base::settings::EvictionSettings;
+use kubelet_base::thresholds::{EvictionSignal, ResourceShortage, SignalObservation, shortages};
 
 /// A shortage that costs a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +66,8 @@ impl PressureHistory {
 
 #[cfg(test)]
 mod tests {
+    use kubelet_base::thresholds::{EvictionThresholds, PerSignal};
+
     use super::*;
 
     /// For each (second, available memory): whether the node is under pressure, and whether a soft or hard eviction is due.

@@ -247,6 +247,20 @@ fn server_side_and_loops_are_separate() {
     }
 }
 
+/// Otherwise each edit of a component would recompile the flags, and every command that reads them.
+#[test]
+fn the_flags_do_not_depend_on_the_large_components() {
+    let all = dependencies();
+    let mut reached = vec!["config"];
+    while let Some(package) = reached.pop() {
+        for need in all.get(package).into_iter().flatten() {
+            let is_large = ["kubelet", "controller", "scheduler", "gateway", "gateway-proxy"].contains(&need.as_str());
+            assert!(!is_large, "config depends on {need}, through {package}");
+            reached.push(need);
+        }
+    }
+}
+
 #[test]
 fn libraries_stay_in_their_crates() {
     for (package, needs) in dependencies() {

@@ -4,14 +4,13 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use failover::suspicion::NODE_GRACE_MIN;
 use tokio::time::Instant;
 
 /// Kubelets renew their Leases this often.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Upstream's default for how long a node may be silent.
 pub const NODE_GRACE: Duration = Duration::from_secs(50);
-/// With a shorter grace period, one late heartbeat would make a node NotReady.
-pub const NODE_GRACE_MIN: Duration = Duration::from_secs(15);
 
 pub(super) struct HeartbeatTracker {
     /// Time of the last sign of life from each node.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use families::parse_range;
+
 use super::iptables::IptablesFilter;
-use super::rules::{
-    Action, Condition, InputFilter, Owner, Rule, Values, network_named, networks_between, protocol_named,
-};
+use super::rules::{Action, Condition, InputFilter, Owner, Rule, Values, networks_between, protocol_named};
 
 /// Returns `None` if the chain closes nothing.
 pub fn read(filter: &IptablesFilter) -> Option<InputFilter> {
@@ -57,8 +57,8 @@ fn condition(option: &str, values: &[&str], is_negated: bool) -> Option<Conditio
     let values = match (option, values) {
         ("-p", [name]) => Values::Protocols(Vec::from_iter(protocol_named(name))),
         ("--dport" | "--dports", [list]) => Values::Ports(list.split(',').map(ports).collect::<Option<_>>()?),
-        ("-s", [network]) => Values::Sources(vec![network_named(network)?]),
-        ("-d", [network]) => Values::Destinations(vec![network_named(network)?]),
+        ("-s", [network]) => Values::Sources(vec![parse_range(network)?]),
+        ("-d", [network]) => Values::Destinations(vec![parse_range(network)?]),
         ("--src-range", [range]) => {
             Values::Sources(range.split_once('-').and_then(|(first, last)| networks_between(first, last))?)
         }

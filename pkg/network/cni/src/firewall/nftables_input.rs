@@ -6,15 +6,13 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use apimachinery::json;
-use families::Family;
+use families::{Family, parse_range};
 use ipnet::IpNet;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::nftables::FIREWALLD;
-use super::rules::{
-    Action, Condition, InputFilter, Owner, Rule, Values, network_named, networks_between, protocol_named,
-};
+use super::rules::{Action, Condition, InputFilter, Owner, Rule, Values, networks_between, protocol_named};
 use crate::program::output;
 
 /// A larger set is a block list, whose copy would take long at each of its changes.
@@ -264,9 +262,9 @@ fn networks(values: &[Value]) -> Option<Vec<IpNet>> {
     let mut all = Vec::new();
     for value in values {
         match (value.get("prefix"), value.get("range")) {
-            (Some(prefix), _) => all.push(network_named(&format!("{}/{}", text(&prefix["addr"]), prefix["len"]))?),
+            (Some(prefix), _) => all.push(parse_range(&format!("{}/{}", text(&prefix["addr"]), prefix["len"]))?),
             (_, Some(range)) => all.extend(networks_between(text(&range[0]), text(&range[1]))?),
-            _ => all.push(network_named(text(value))?),
+            _ => all.push(parse_range(text(value))?),
         }
     }
     Some(all)

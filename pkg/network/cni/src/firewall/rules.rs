@@ -153,11 +153,6 @@ pub fn protocol_named(name: &str) -> Option<Protocol> {
     name.parse().map_or_else(|_| Protocol::parse(&name.to_uppercase()), Protocol::from_number)
 }
 
-/// Reads an address or a CIDR.
-pub fn network_named(text: &str) -> Option<IpNet> {
-    text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok()
-}
-
 /// The networks that make up a range of addresses.
 pub fn networks_between(first: &str, last: &str) -> Option<Vec<IpNet>> {
     match (first.parse().ok()?, last.parse().ok()?) {

@@ -1,5 +1,6 @@
 //! From the statements of a snippet to its directives.
 
+use families::parse_range;
 use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderName, StatusCode};
 use regex::bytes::Regex;
@@ -10,7 +11,6 @@ use super::directives::{
 use super::words::{SnippetError, Statement, statements};
 use crate::headers::is_framing;
 use crate::patterns;
-use crate::ranges::parse_range;
 use crate::rewrites::RewriteTarget;
 use crate::variables::VariableTemplate;
 

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
+use kubelet_base::thresholds::EvictionSignal;
 
 use super::storage;
 use crate::cgroups::{CgroupManager, CounterSet};
 use crate::kubelet::Kubelet;
-use crate::thresholds::EvictionSignal;
 
 /// By the pod's uid. A pod that cannot use any of the resource yet is missing.
 pub type PodUsage = HashMap<String, u64>;

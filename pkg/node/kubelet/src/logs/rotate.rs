@@ -13,22 +13,8 @@ use component_base::durable;
 use component_base::task::spawn_blocking;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::settings::LogLimits;
 use kubelet_base::warn_once;
-
-/// How much of its log a container keeps.
-#[derive(Clone, Copy, Debug)]
-pub struct LogLimits {
-    /// The size at which a file is rotated.
-    pub file_bytes: u64,
-    /// The number of files, with the current one.
-    pub files: usize,
-}
-
-impl Default for LogLimits {
-    fn default() -> Self {
-        Self { file_bytes: 10 << 20, files: 5 }
-    }
-}
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The longer interval while no log is growing fast.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-pub use plan::ShutdownGrace;
+pub use kubelet_base::settings::ShutdownGrace;
 
 /// The status reason of a pod that was stopped with the machine.
 pub const TERMINATED: &str = "Terminated";

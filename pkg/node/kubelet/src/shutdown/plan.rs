@@ -5,16 +5,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
+use kubelet_base::settings::ShutdownGrace;
 use pod_rules::priority::is_critical_priority;
-
-/// The time that pods get during a shutdown. Upstream's `shutdownGracePeriod` and `shutdownGracePeriodCriticalPods`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShutdownGrace {
-    /// For all pods together.
-    pub total: Duration,
-    /// The part that is reserved for critical pods, which stop last.
-    pub critical: Duration,
-}
 
 /// Pods that stop together.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -37,7 +37,7 @@ pub fn sample(kubelet: &Kubelet, wanted: CounterSet) -> NodeSample {
         sample.disk = disk(&kubelet.config.root_dir);
     }
     if wanted == CounterSet::Summary {
-        sample.process_ids = crate::thresholds::processes();
+        sample.process_ids = kubelet_base::thresholds::processes();
     }
     sample
 }

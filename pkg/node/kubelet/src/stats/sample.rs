@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::thresholds::SignalObservation;
 use kubelet_volumes::volumes::{DirectorySize, VolumeUsage};
 
 use super::disk_io::ByDevice;
 use super::{NetworkSample, StorageSample};
 use crate::cgroups::CgroupCounters;
-use crate::thresholds::SignalObservation;
 
 #[derive(Default)]
 pub struct NodeSample {

@@ -67,7 +67,7 @@ fn agent_ports() -> [Port; 3] {
 /// The cluster's ranges, and the networks that may route into them.
 fn ranges(context: &ClosingContext) -> anyhow::Result<(NetworkOptions, Vec<IpNet>)> {
     let texts = |key: &str| context.settings.values.get(key).map_or_default(|value| value.texts.join(","));
-    let mut routed = Vec::from_iter(texts("routed-networks").split(',').filter_map(gateway::parse_range));
+    let mut routed = Vec::from_iter(texts("routed-networks").split(',').filter_map(families::parse_range));
     let mut network = NetworkOptions::default();
     match context.role {
         Role::Server => {

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use failover::node_faults::{self, POD_NETWORK_UNREACHABLE};
-use failover::suspicion::{CUT_OFF, NodeVerdict, PLANNED, RETURNED, TAINT, is_shutting_down, is_silent, taint_value};
+use failover::suspicion::{
+    CUT_OFF, NODE_GRACE_MIN, NodeVerdict, PLANNED, RETURNED, TAINT, is_shutting_down, is_silent, taint_value,
+};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -11,7 +13,6 @@ use tokio::time::Instant;
 
 use super::pod_network::PodNetworkVerdict;
 use crate::node::plan::ready;
-use crate::node::silence::NODE_GRACE_MIN;
 
 /// How long new pods avoid a node after its return: the first time, and at most if it keeps failing.
 const HOLD_MIN: Duration = Duration::from_secs(30);

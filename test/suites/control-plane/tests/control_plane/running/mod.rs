@@ -103,7 +103,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         timings: ElectionTimings::default(),
         node_grace: controller::NODE_GRACE,
         spare_pods: (!lacks_spare_pods).then(controller::SparePods::default),
-        ended_pods_max: controller::ENDED_PODS_MAX,
+        ended_pods_max: usize::MAX,
         quota_usage,
         forecast: None,
         volume_copies: None,

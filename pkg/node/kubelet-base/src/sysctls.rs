@@ -3,8 +3,9 @@
 use std::str::FromStr;
 
 use k8s_openapi::api::core::v1::Pod;
-use kubelet_base::pod::PodExt as _;
-use kubelet_base::reasons::PodFailure;
+
+use crate::pod::PodExt as _;
+use crate::reasons::PodFailure;
 
 /// Kernel parameters that affect only the pod itself.
 const SAFE_SYSCTLS: [&str; 14] = [

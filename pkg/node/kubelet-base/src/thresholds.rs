@@ -6,9 +6,10 @@ use std::path::Path;
 use std::str::FromStr;
 
 use apimachinery::quantity::{Quantity, QuantityError, QuantityFormat};
-use kubelet_base::machine::{FileSystem, file_system};
 use procfs::sys::kernel;
 use procfs::{Current as _, LoadAverage, Meminfo};
+
+use crate::machine::{FileSystem, file_system};
 
 /// Why a text is not a list of thresholds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

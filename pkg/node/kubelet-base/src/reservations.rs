@@ -4,9 +4,9 @@
 use std::str::FromStr;
 
 use apimachinery::quantity::Quantity;
-use kubelet_base::cpu_set::CpuSet;
-use kubelet_base::machine::{MachineInfo, NodeResources};
 
+use crate::cpu_set::CpuSet;
+use crate::machine::{MachineInfo, NodeResources};
 use crate::thresholds::{EvictionSignal, EvictionThresholds};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
