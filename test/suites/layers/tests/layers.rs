@@ -29,7 +29,6 @@ const LAYERS: &[(u8, &[&str])] = &[
         1,
         &[
             "apiextensions",
-            "html-links",
             "model",
             "schema",
             "structural",
@@ -44,7 +43,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (2, &["apis", "storage", "auth", "admission", "device-allocation", "volume-binding", "component-helpers"]),
     (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
     (2, &["scheduler-config"]),
-    (2, &["drain", "node-conditions", "tunnel"]),
+    (2, &["node-conditions", "tunnel"]),
     (3, &["acme", "built-in-pods", "reachability", "volume-api", "workload-needs"]),
     (4, &["gateway-proxy", "volume-copy", "volume-plan"]),
     (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),

@@ -6,6 +6,7 @@ mod connect;
 mod errors;
 mod exit_status;
 mod forward;
+mod html_links;
 mod pods;
 mod proxy;
 mod rewrite;

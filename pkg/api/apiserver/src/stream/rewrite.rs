@@ -89,7 +89,8 @@ async fn page(response: Response, place: &ProxyTarget<'_>) -> ApiResult<Response
         let Some(frame) = body.frame().await else {
             let packed = packed.freeze();
             let encoding = parts.headers.get(CONTENT_ENCODING).map_or(&b""[..], HeaderValue::as_bytes);
-            let changed = unpacked(&packed, encoding).map(|text| html_links::rewrite(&text, &|url| place.through(url)));
+            let changed =
+                unpacked(&packed, encoding).map(|text| super::html_links::rewrite(&text, &|url| place.through(url)));
             if changed.is_some() {
                 parts.headers.remove(CONTENT_ENCODING);
                 parts.headers.remove(CONTENT_LENGTH);

@@ -1,7 +1,5 @@
 //! Rewrites links in HTML pages. Parses only tags and leaves everything else unchanged.
 //! Follows `k8s.io/apimachinery/pkg/util/proxy`.
-//!
-//! It is apart from the API server, because that is optimised for speed, which makes the tokenizer very large.
 
 use std::ops::Range;
 
