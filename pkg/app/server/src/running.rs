@@ -227,10 +227,6 @@ impl RunningServer<'_> {
         self.keys.settings.set_ready(false);
         self.storage.set_unready(Some("is stopping"));
         self.addresses.hand_over().await;
-        // A server of an older version takes the addresses only when it leads.
-        if self.context.current_options().virtual_addresses.is_used() {
-            self.storage.hand_over().await;
-        }
         service::stop_pods_if_machine_stops(machine).await;
         tracing::info!("stopping; containers keep running");
         let ShutdownStages { gateway, elected, loops, api, archive, addresses } = self.stages;

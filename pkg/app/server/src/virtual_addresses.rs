@@ -99,7 +99,7 @@ impl VirtualAddresses {
         let fitness = self.fitness.subscribe();
         let member = storage.clone();
         let config = virtual_ip::Config {
-            cluster: storage.cluster_id(),
+            cluster: storage.cluster_id().unwrap_or_default(),
             summary: Arc::new(move || summary.summary(fitness.borrow().has_api)),
             is_outdated: Arc::new(move || member.verdict().is_some()),
             conflicting_cluster: context.conflicting_cluster.clone(),

@@ -30,14 +30,8 @@ const NOT_ON_INTERFACE: ProblemKind = ProblemKind::repeating(
 #[derive(Clone, Copy)]
 struct AddressConflictProbe {
     questions_left: u32,
-    user: Option<ConflictingHost>,
-}
-
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum ConflictingHost {
-    /// Probably a server of an older version, which has the addresses as long as it leads.
-    Leader,
-    Stranger,
+    /// Another machine has answered.
+    is_used: bool,
 }
 
 pub struct VipAnnouncer<'a> {
@@ -80,7 +74,7 @@ impl<'a> VipAnnouncer<'a> {
                 None if is_free(address) => self.take(address).await,
                 None => drop(
                     self.conflict_probes
-                        .insert(address, AddressConflictProbe { questions_left: QUESTIONS, user: None }),
+                        .insert(address, AddressConflictProbe { questions_left: QUESTIONS, is_used: false }),
                 ),
             }
         }
@@ -88,12 +82,15 @@ impl<'a> VipAnnouncer<'a> {
 
     /// Whether another machine has one of the addresses.
     pub fn defers(&self) -> bool {
-        self.conflict_probes.values().any(|conflict_probe| conflict_probe.user.is_some())
+        self.conflict_probes.values().any(|conflict_probe| conflict_probe.is_used)
     }
 
     /// Asks for the addresses in doubt, and takes those that nobody has answered for.
     pub async fn ask(&mut self) {
-        self.take_if(|conflict_probe| conflict_probe.questions_left == 0).await;
+        let free = self.conflict_probes.extract_if(.., |_, conflict_probe| conflict_probe.questions_left == 0);
+        for (address, _) in Vec::from_iter(free) {
+            self.take(address).await;
+        }
         for (address, conflict_probe) in &mut self.conflict_probes {
             conflict_probe.questions_left -= 1;
             ask_for(self.neighbours, *address).await;
@@ -119,19 +116,6 @@ impl<'a> VipAnnouncer<'a> {
     /// When [`Self::announce_due`] has something to do.
     pub fn next_due(&self) -> Option<Instant> {
         self.schedule.next().into_iter().chain(self.rivals.next()).min()
-    }
-
-    /// Takes the addresses that an older server had while it led.
-    pub async fn succeed_leader(&mut self) {
-        self.take_if(|conflict_probe| conflict_probe.user == Some(ConflictingHost::Leader)).await;
-    }
-
-    async fn take_if(&mut self, is_settled: fn(&AddressConflictProbe) -> bool) {
-        let settled: Vec<_> =
-            self.conflict_probes.extract_if(.., |_, conflict_probe| is_settled(conflict_probe)).collect();
-        for (address, _) in settled {
-            self.take(address).await;
-        }
     }
 
     async fn take(&mut self, address: IpAddr) {
@@ -173,14 +157,10 @@ impl<'a> VipAnnouncer<'a> {
     }
 
     pub async fn react(&mut self, heard: &NeighborMessage, election: &Election) {
-        self.note_claim(heard, election.knows(heard.by) || !election.has_leader());
+        self.note_claim(heard, election.knows(heard.by));
         let is_peer = election.peer(heard.by).is_some();
-        let claimed = heard.sender.filter(|address| !is_peer && self.wanted.contains_key(address));
-        if let Some(address) =
-            claimed.filter(|address| !election.has_leader() || self.conflict_probes.contains_key(address))
-        {
-            let user = if election.has_leader() { ConflictingHost::Stranger } else { ConflictingHost::Leader };
-            return self.defer(address, user, heard).await;
+        if let Some(address) = heard.sender.filter(|address| !is_peer && self.conflict_probes.contains_key(address)) {
+            return self.defer(address, heard);
         }
         self.respond(heard, is_peer).await;
     }
@@ -205,22 +185,10 @@ impl<'a> VipAnnouncer<'a> {
     }
 
     /// Leaves an address to another machine for as long as that answers.
-    async fn defer(&mut self, address: IpAddr, user: ConflictingHost, heard: &NeighborMessage) {
-        let known = self.conflict_probes.get(&address).and_then(|conflict_probe| conflict_probe.user);
-        self.conflict_probes
-            .insert(address, AddressConflictProbe { questions_left: QUESTIONS_AFTER_USE, user: known.or(Some(user)) });
-        if known.is_some() {
-            return;
-        }
-        self.leave(address).await;
-        let mac = heard.by;
-        match user {
-            ConflictingHost::Leader => {
-                tracing::info!(%address, %mac, "leaving a virtual IP to a machine that may be the leader")
-            }
-            ConflictingHost::Stranger => {
-                tracing::error!(%address, %mac, "another machine has the virtual IP; waiting until it is free")
-            }
+    fn defer(&mut self, address: IpAddr, heard: &NeighborMessage) {
+        let probe = AddressConflictProbe { questions_left: QUESTIONS_AFTER_USE, is_used: true };
+        if self.conflict_probes.insert(address, probe).is_none_or(|before| !before.is_used) {
+            tracing::error!(%address, mac = %heard.by, "another machine has the virtual IP; waiting until it is free");
         }
     }
 

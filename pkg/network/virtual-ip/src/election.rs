@@ -68,8 +68,8 @@ impl Election {
 
     /// Returns false if the heartbeat is not that of a peer.
     pub fn hear(&mut self, beat: Heartbeat, now: Instant) -> bool {
-        let numbers = self.peers.get(&beat.from).and_then(|(last, _)| last.number).zip(beat.number);
-        if numbers.is_some_and(|(last, new)| (1..=GAP_MAX).contains(&new.wrapping_sub(last).wrapping_sub(1))) {
+        let missed = self.peers.get(&beat.from).map(|(last, _)| beat.number.wrapping_sub(last.number).wrapping_sub(1));
+        if missed.is_some_and(|missed| (1..=GAP_MAX).contains(&missed)) {
             self.gaps = [self.gaps[1], Some(now)];
         }
         self.peers.retain(|mac, (_, at)| *mac != beat.from && now < *at + MEMORY);
@@ -97,8 +97,8 @@ impl Election {
         }
         let followers = |mac| self.living().filter(|beat| beat.holder == Some(mac)).count();
         let holders = self.living().filter(|beat| beat.holds());
-        let holder = holders.max_by_key(|beat| (self.merit(beat), followers(beat.from), beat.from)).copied();
-        let best = self.living().max_by_key(|beat| (self.merit(beat), beat.from)).map(|beat| beat.from);
+        let holder = holders.max_by_key(|beat| (merit(beat), followers(beat.from), beat.from)).copied();
+        let best = self.living().max_by_key(|beat| (merit(beat), beat.from)).map(|beat| beat.from);
         let is_next = best == Some(self.own.from) && !self.own.fitness.is_leaving;
         let is_fitter = holder.is_some_and(|holder| holder.fitness.rank() < self.own.fitness.rank());
         self.fitter_since = is_fitter.then(|| self.fitter_since.unwrap_or(now));
@@ -125,7 +125,7 @@ impl Election {
 
         let has_them = self.living().any(|beat| beat.holds() && !beat.defers);
         let memory = if has_them { SILENCE } else { MEMORY };
-        let claim_of = |cluster: Option<u64>| {
+        let claim_of = |cluster: u64| {
             let servers = || self.strangers_within(memory).filter(move |beat| beat.cluster == cluster);
             (!servers().any(|beat| beat.defers), servers().count(), cluster)
         };
@@ -144,7 +144,7 @@ impl Election {
         self.strangers.values().filter(move |(_, at)| self.decided_at < *at + silence).map(|(beat, _)| beat)
     }
 
-    fn precedence_over(&self, cluster: Option<u64>) -> Precedence {
+    fn precedence_over(&self, cluster: u64) -> Precedence {
         let theirs = self.strangers_within(MEMORY).filter(|beat| beat.cluster == cluster);
         Precedence::between(summary_of(self.living()), summary_of(theirs))
     }
@@ -155,7 +155,7 @@ impl Election {
     }
 
     fn is_stranger(&self, beat: &Heartbeat) -> bool {
-        beat.group == self.own.group && beat.cluster.zip(self.own.cluster).is_some_and(|(theirs, ours)| theirs != ours)
+        beat.group == self.own.group && beat.cluster != self.own.cluster
     }
 
     /// A living cluster that wants the same addresses. Of several, it is one to which this cluster yields.
@@ -169,28 +169,17 @@ impl Election {
             _ => self.living().any(|beat| beat.fitness.has_api),
         };
         Some(ConflictingCluster {
-            id: cluster?,
+            id: cluster,
             servers: theirs.iter().map(|beat| beat.addresses[0].or(beat.addresses[1]).unwrap_or(beat.group)).collect(),
             precedence,
             is_first_ready,
-            is_reported_here: self.living().all(|beat| beat.cluster.is_none() || beat.from <= self.own.from),
+            is_reported_here: self.living().all(|beat| beat.from <= self.own.from),
         })
-    }
-
-    /// A greater one is better. All servers must agree on the best one, so standings count only if all know them.
-    fn merit(&self, beat: &Heartbeat) -> impl Ord + use<> {
-        (beat.fitness.rank(), self.all_know_standings().then_some(beat.fitness.standing))
-    }
-
-    fn all_know_standings(&self) -> bool {
-        self.living().all(|beat| beat.number.is_some())
     }
 
     /// Whether the holder loses packets, and this server is proven not to.
     pub fn relieves(&self, holder: &Heartbeat) -> bool {
-        holder.fitness.standing == ConnectivityRank::Lossy
-            && self.own.fitness.standing == ConnectivityRank::Sound
-            && self.all_know_standings()
+        holder.fitness.standing == ConnectivityRank::Lossy && self.own.fitness.standing == ConnectivityRank::Sound
     }
 
     /// The servers that lived at the last decision, this one included.
@@ -215,19 +204,19 @@ impl Election {
         self.peer(self.predecessor?)
     }
 
-    /// Whether the store's leader takes part. If not, it may be of a version that takes the addresses because it leads.
-    pub fn has_leader(&self) -> bool {
-        self.living().any(|beat| beat.leads)
-    }
-
     /// Whether this server has the addresses, and another one could take them.
     pub fn can_hand_over(&self) -> bool {
         self.own.holds() && self.living().any(|beat| beat.from != self.own.from && !beat.fitness.is_leaving)
     }
 }
 
-fn summary_of<'a>(servers: impl Iterator<Item = &'a Heartbeat>) -> Option<ClusterSummary> {
-    servers.filter_map(|beat| beat.summary).reduce(ClusterSummary::merge)
+/// A greater one is better.
+fn merit(beat: &Heartbeat) -> impl Ord + use<> {
+    (beat.fitness.rank(), beat.fitness.standing)
+}
+
+fn summary_of<'a>(servers: impl Iterator<Item = &'a Heartbeat>) -> ClusterSummary {
+    servers.map(|beat| beat.summary).reduce(ClusterSummary::merge).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -319,16 +308,6 @@ mod tests {
     }
 
     #[test]
-    fn standings_do_not_count_beside_an_earlier_version() {
-        let mut link = Link::new();
-        link.0[1].own.number = None;
-        link.set_standings([ConnectivityRank::Lossy, ConnectivityRank::Unproven, ConnectivityRank::Sound]);
-        assert_eq!(link.run(ALL, 50), [0]);
-        link.set_standings([ConnectivityRank::Unproven, ConnectivityRank::Unproven, ConnectivityRank::Lossy]);
-        assert_eq!(link.run(&[&[1, 2]], 10), [2], "the earlier version expects that");
-    }
-
-    #[test]
     fn the_last_server_takes_the_addresses() {
         let mut link = Link::new();
         assert!(link.run(&[&[1]], 5).is_empty());
@@ -365,7 +344,7 @@ mod tests {
     fn beside_a_stranger() -> Link {
         let mut link = Link::new();
         for (server, cluster) in link.0.iter_mut().zip([1, 1, 2]) {
-            server.own.cluster = Some(cluster);
+            server.own.cluster = cluster;
         }
         link.0[2] = Election::new(Heartbeat { holder: None, ..link.0[2].own }, true, link.1);
         link
@@ -398,7 +377,7 @@ mod tests {
     /// The last server has founded a cluster while the others were off, and has the addresses.
     fn after_a_blank_start(real: Option<ClusterUse>, blank: ClusterUse) -> Link {
         let mut link = beside_a_stranger();
-        let summary = |origin, usage| Some(ClusterSummary { usage, origin, timeline: 0, since: Some(origin) });
+        let summary = |origin, usage| ClusterSummary { usage, origin, timeline: 0, since: Some(origin) };
         link.0[2].own.summary = summary(2, Some(blank));
         assert_eq!(link.run(&[&[2]], 70), [2]);
         for server in &mut link.0[..2] {
@@ -425,13 +404,6 @@ mod tests {
         let mut link = after_a_blank_start(Some(ClusterUse::Applications), ClusterUse::Applications);
         assert_eq!(link.run(ALL, 50), [1]);
         assert_eq!(link.run(&[&[0, 2]], 6), [0]);
-    }
-
-    #[test]
-    fn an_unused_cluster_returns_the_addresses_to_servers_of_an_earlier_version() {
-        let mut link = after_a_blank_start(None, ClusterUse::Unused);
-        link.0[..2].iter_mut().for_each(|server| server.own.summary = None);
-        assert_eq!(link.run(ALL, 7), [1]);
     }
 
     #[test]

@@ -19,7 +19,7 @@ const ROUNDS: u32 = 70;
 const ROUNDS_ALONE: u32 = 3;
 /// The same after a sign of another server, which may be restarting.
 const ROUNDS_AFTER_SIGN: u32 = 120;
-/// Earlier versions ignore frames that begin so.
+/// It tells a bid from a heartbeat.
 const MAGIC: &[u8; 8] = b"coracle?";
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -44,7 +44,7 @@ pub struct FoundingBid {
     pub group: IpAddr,
     /// The sender is founding the cluster.
     pub has_won: bool,
-    /// The sender has a cluster already. Version 0.5.0 takes it for a founder, and waits for as long as it hears it.
+    /// The sender has a cluster already.
     pub has_data: bool,
 }
 
@@ -62,7 +62,7 @@ impl FoundingBid {
         let (from, rest) = frame.get(6..)?.split_first_chunk()?;
         let rest = rest.strip_prefix(&ETHERTYPE.to_be_bytes())?.strip_prefix(MAGIC)?;
         let (group, rest) = rest.split_first_chunk::<16>()?;
-        let (has_won, has_data) = (*rest.first()? != 0, rest.get(1) == Some(&1));
+        let [has_won, has_data] = rest.first_chunk::<2>()?.map(|flag| flag != 0);
         Some(Self { from: Mac(*from), group: Ipv6Addr::from(*group).to_canonical(), has_won, has_data })
     }
 }
@@ -227,9 +227,6 @@ mod tests {
     #[test]
     fn one_frame_of_a_server_with_data_keeps_a_server_from_founding() {
         let sent = FoundingBid { from: Mac([1; 6]), group: VIP, has_won: true, has_data: true };
-        let of_founder = FoundingBid { has_data: false, ..sent };
-        assert_eq!(FoundingBid::read(sent.frame().split_last().unwrap().1), Some(of_founder), "as 0.5.0 reads it");
-
         let mut decision = FoundingDecision::new(Mac([2; 6]), VIP, SearchRole::Either);
         let pause_of_service = 5000 / ROUND.as_millis();
         assert!((0..=pause_of_service).all(|_| decision.end_round().is_none()));

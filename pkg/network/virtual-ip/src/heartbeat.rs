@@ -31,7 +31,7 @@ pub struct HolderEligibility {
 }
 
 impl HolderEligibility {
-    /// A greater one is better. The standing is no part of it, as servers of earlier versions do not know it.
+    /// A greater one is better. The standing is no part of it, because a better one alone does not displace a holder.
     pub(crate) fn rank(self) -> impl Ord {
         (!self.is_leaving, self.has_api, self.has_routes)
     }
@@ -42,21 +42,20 @@ pub struct Heartbeat {
     pub from: Mac,
     /// The first virtual address. Only servers with the same one compete.
     pub group: IpAddr,
-    /// The ID of the sender's cluster. Earlier versions send none, and count as members of any.
-    pub cluster: Option<u64>,
-    /// Version 0.5.0 and earlier ones send none.
-    pub summary: Option<ClusterSummary>,
+    /// The ID of the sender's cluster.
+    pub cluster: u64,
+    pub summary: ClusterSummary,
     /// The server that has the addresses, as the sender sees it.
     pub holder: Option<Mac>,
     pub fitness: HolderEligibility,
-    /// Whether the sender leads the store.
+    /// Whether the sender leads the store. Release 0.6 defends the addresses only while it hears a leader.
     pub leads: bool,
     /// Whether the sender, as the holder, leaves an address to another machine.
     pub defers: bool,
     /// The sender's own IPv4 and IPv6 address on the link.
     pub addresses: [Option<IpAddr>; 2],
-    /// Counts the sender's frames, so that lost ones are noticed. Earlier versions send neither this nor a standing.
-    pub number: Option<u8>,
+    /// Counts the sender's frames, so that lost ones are noticed.
+    pub number: u8,
 }
 
 impl Heartbeat {
@@ -64,14 +63,14 @@ impl Heartbeat {
         Self {
             from,
             group,
-            cluster: None,
-            summary: None,
+            cluster: 0,
+            summary: ClusterSummary::default(),
             holder: None,
             fitness: HolderEligibility::default(),
             leads: false,
             defers: false,
             addresses: [None; 2],
-            number: Some(0),
+            number: 0,
         }
     }
 
@@ -81,7 +80,7 @@ impl Heartbeat {
 
     /// Counts a frame, and returns its content.
     pub fn next_frame(&mut self) -> Self {
-        self.number = self.number.map(|number| number.wrapping_add(1));
+        self.number = self.number.wrapping_add(1);
         *self
     }
 
@@ -100,9 +99,7 @@ impl Heartbeat {
             ConnectivityRank::Lossy => 1,
             ConnectivityRank::Sound => 2,
         };
-        let cluster = self.cluster.unwrap_or(0).to_be_bytes();
-        let summary = self.summary.map(write_summary).unwrap_or_default();
-        let links = self.number.map_or_else(Vec::new, |number| [&[number, standing][..], &cluster, &summary].concat());
+        let links = [&[self.number, standing][..], &self.cluster.to_be_bytes(), &write_summary(self.summary)].concat();
         [&[0xff; 6][..], &self.from.0, &kind, MAGIC, &holder.0, &flags, addresses.as_flattened(), &links].concat()
     }
 
@@ -116,24 +113,24 @@ impl Heartbeat {
             .0
             .first_chunk::<3>()?
             .map(|octets| Some(Ipv6Addr::from(octets).to_canonical()).filter(|address| !address.is_unspecified()));
-        let links = rest.get(3 * 16..).and_then(<[u8]>::first_chunk);
-        let standing = match links {
-            Some([_, 1]) => ConnectivityRank::Lossy,
-            Some([_, 2]) => ConnectivityRank::Sound,
+        let (&[number, standing], rest) = rest.get(3 * 16..)?.split_first_chunk()?;
+        let standing = match standing {
+            1 => ConnectivityRank::Lossy,
+            2 => ConnectivityRank::Sound,
             _ => ConnectivityRank::Unproven,
         };
-        let cluster = rest.get(3 * 16 + 2..).and_then(<[u8]>::first_chunk::<8>);
+        let (cluster, summary) = rest.split_first_chunk()?;
         Some(Self {
             from: Mac(*from),
             group: group?,
-            cluster: cluster.map(|bytes| u64::from_be_bytes(*bytes)).filter(|id| *id != 0),
-            summary: rest.get(3 * 16 + 2 + 8..).and_then(read_summary),
+            cluster: u64::from_be_bytes(*cluster),
+            summary: read_summary(summary)?,
             holder: Some(Mac(*holder)).filter(|holder| *holder != NOBODY),
             fitness: HolderEligibility { has_routes, has_api, is_leaving, standing },
             leads,
             defers,
             addresses: [v4, v6],
-            number: links.map(|[number, _]| *number),
+            number,
         })
     }
 }
@@ -155,13 +152,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_summary_follows_all_that_earlier_versions_read() {
-        let earlier = Heartbeat { cluster: Some(7), ..Heartbeat::new(Mac([2; 6]), [192, 0, 2, 10].into()) };
-        for (usage, since) in USES.into_iter().zip([None, Some(1), Some(u64::MAX), None]) {
-            let beat = Heartbeat { summary: Some(ClusterSummary { usage, origin: 6, timeline: 1, since }), ..earlier };
-            assert!(beat.frame().starts_with(&earlier.frame()));
-            assert_eq!(Heartbeat::read(&beat.frame()), Some(beat));
-        }
+    fn the_frame_has_the_bytes_of_the_last_release() {
+        let summary = ClusterSummary { usage: Some(ClusterUse::Machines), origin: 6, timeline: 1, since: Some(8) };
+        let fitness = HolderEligibility { has_api: true, standing: ConnectivityRank::Sound, ..Default::default() };
+        let plain = Heartbeat::new(Mac([2; 6]), [192, 0, 2, 10].into());
+        let beat =
+            Heartbeat { cluster: 7, summary, holder: Some(Mac([4; 6])), fitness, leads: true, number: 9, ..plain };
+
+        let head = [&[0xff; 6][..], &[2; 6], &[0x88, 0xb5], b"coracle1", &[4; 6], &[0, 1, 0, 1, 0]];
+        let addresses = [&[0; 10][..], &[0xff, 0xff, 192, 0, 2, 10], &[0; 32]];
+        let tail = [&[9, 2][..], &7u64.to_be_bytes(), &[2, 1], &6u64.to_be_bytes(), &8u64.to_be_bytes()];
+        assert_eq!(beat.frame(), [head.concat(), addresses.concat(), tail.concat()].concat());
     }
 
     #[test]
@@ -170,19 +171,16 @@ mod tests {
         let addresses = ["192.0.2.1", "fd00::1"].map(|text| text.parse().ok());
         let fitness =
             HolderEligibility { has_api: true, standing: ConnectivityRank::Lossy, ..HolderEligibility::default() };
-        for beat in [
-            plain,
-            Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, cluster: Some(7), ..plain },
-        ] {
+        let busy = Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, cluster: 7, ..plain };
+        let summarized = USES.into_iter().zip([None, Some(1), Some(u64::MAX), None]).map(|(usage, since)| Heartbeat {
+            summary: ClusterSummary { usage, origin: 6, timeline: 1, since },
+            ..busy
+        });
+        for beat in summarized.chain([plain]) {
             let frame = beat.frame();
             assert_eq!(Heartbeat::read(&frame), Some(beat));
             assert_eq!(Heartbeat::read(&[&frame[..], b"later"].concat()), Some(beat));
-            assert_eq!(Heartbeat::read(&frame[..frame.len() - 8]), Some(Heartbeat { cluster: None, ..beat }));
-            let fitness = HolderEligibility { standing: ConnectivityRank::Unproven, ..beat.fitness };
-            let earlier = Heartbeat { number: None, cluster: None, fitness, ..beat };
-            assert!(frame.starts_with(&earlier.frame()), "earlier versions read it");
-            assert_eq!(Heartbeat::read(&earlier.frame()), Some(earlier));
-            assert!((0..earlier.frame().len()).all(|length| Heartbeat::read(&frame[..length]).is_none()));
+            assert!((0..frame.len()).all(|length| Heartbeat::read(&frame[..length]).is_none()));
         }
     }
 }

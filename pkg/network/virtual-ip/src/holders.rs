@@ -35,8 +35,8 @@ struct ServiceStatus {
 client::cached!(Service, "", "v1", "services", at metadata);
 
 impl Service {
-    /// The addresses that a node with a pod answers for. A server of an earlier version may have replaced the addresses
-    /// and left the condition, so both must agree.
+    /// The addresses that a node with a pod answers for. Another controller may have replaced the addresses and left
+    /// the condition, so both must agree.
     pub fn local_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let conditions = self.status.conditions.iter().filter(|condition| condition.kind == ANNOUNCED_LOCALLY);
         let named = conditions.flat_map(|condition| condition.message.split(','));

@@ -69,7 +69,7 @@ pub type AddressRange = RangeInclusive<IpAddr>;
 #[derive(Clone)]
 pub struct Config {
     /// The ID of the cluster.
-    pub cluster: Option<u64>,
+    pub cluster: u64,
     /// Describes the cluster. It is asked at the start, and while another cluster is heard.
     pub summary: Arc<dyn Fn() -> ClusterSummary + Send + Sync>,
     /// Whether this server's data is outdated. Then it drops the addresses at once, and sends no further heartbeat.
@@ -81,7 +81,7 @@ pub struct Config {
     pub can_hand_over: watch::Sender<bool>,
     /// Whether the cluster has other servers, for which this one listens at its start.
     pub has_others: bool,
-    /// Whether this server leads the store. Then no server of an older version does, which would take the addresses.
+    /// Whether this server leads the store. Only servers of release 0.6 ask for that.
     pub leads: watch::Receiver<bool>,
     /// The virtual address of the API servers.
     pub server: Option<IpAddr>,
@@ -130,7 +130,7 @@ pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), 
         let failed = |source| Error::Packets { interface: link.name.clone(), source };
         let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
         let addresses = place::own_addresses(&netlink, &link).await?;
-        let summary = Some((config.summary)());
+        let summary = (config.summary)();
         let own = Heartbeat { addresses, cluster: config.cluster, summary, ..Heartbeat::new(mac, first) };
         let spread = config.server.zip(config.spread_port).and_then(|(address, port)| {
             let forwards = spread::forward(address);

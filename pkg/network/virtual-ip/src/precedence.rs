@@ -17,7 +17,7 @@ pub enum ClusterUse {
 }
 
 /// What a server knows of its cluster, and tells with each heartbeat.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ClusterSummary {
     /// `None` while the server cannot be sure that it has all objects. That counts as [`ClusterUse::Applications`].
     pub usage: Option<ClusterUse>,
@@ -73,14 +73,7 @@ impl ClusterSummary {
 }
 
 impl Precedence {
-    /// Servers of earlier versions send no summary. Only an unused cluster can be sure that it has no more than theirs.
-    pub(crate) fn between(ours: Option<ClusterSummary>, theirs: Option<ClusterSummary>) -> Self {
-        let Some(ours) = ours else { return Self::Undecided };
-        let Some(theirs) = theirs else {
-            let is_unused = ours.usage == Some(ClusterUse::Unused);
-            return if is_unused { Self::Theirs(PrecedenceReason::Use) } else { Self::Undecided };
-        };
-
+    pub(crate) fn between(ours: ClusterSummary, theirs: ClusterSummary) -> Self {
         let ages = ours.since.map(Reverse).zip(theirs.since.map(Reverse));
         let (order, reason) = match ours.assumed_use().cmp(&theirs.assumed_use()) {
             _ if ours.origin == theirs.origin => (ours.timeline.cmp(&theirs.timeline), PrecedenceReason::Timeline),
@@ -128,19 +121,11 @@ mod tests {
             (real, cluster(2, None, Some(101)), Age),
             (ClusterSummary { timeline: 1, ..cluster(1, Some(Unused), Some(200)) }, real, Timeline),
         ] {
-            assert_eq!(Precedence::between(Some(first), Some(second)), Precedence::Ours(reason), "{second:?}");
-            assert_eq!(Precedence::between(Some(second), Some(first)), Precedence::Theirs(reason), "{second:?}");
+            assert_eq!(Precedence::between(first, second), Precedence::Ours(reason), "{second:?}");
+            assert_eq!(Precedence::between(second, first), Precedence::Theirs(reason), "{second:?}");
         }
         for other in [real, cluster(2, Some(Applications), None), cluster(2, None, Some(100))] {
-            assert_eq!(Precedence::between(Some(real), Some(other)), Precedence::Undecided, "{other:?}");
-        }
-    }
-
-    #[test]
-    fn only_an_unused_cluster_yields_to_an_earlier_version() {
-        for usage in [None, Some(Unused), Some(Machines), Some(Applications)] {
-            let yields = Precedence::between(Some(cluster(1, usage, Some(100))), None).yields();
-            assert_eq!(yields, (usage == Some(Unused)).then_some(true), "{usage:?}");
+            assert_eq!(Precedence::between(real, other), Precedence::Undecided, "{other:?}");
         }
     }
 

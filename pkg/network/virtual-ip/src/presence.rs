@@ -1,6 +1,6 @@
 //! A server with data keeps blank ones from founding a cluster, also while it cannot take part in the election.
 //!
-//! It sends the bid of a founder, for which earlier versions wait as well. A heartbeat would disturb their election.
+//! It sends the bid of a founder, because a heartbeat would disturb the election of the others.
 
 use std::net::IpAddr;
 

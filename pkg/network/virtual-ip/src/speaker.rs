@@ -89,7 +89,7 @@ impl Speaker<'_> {
         let now = Instant::now();
         let before = self.election.own;
         if self.needs_summary(event) {
-            self.election.own.summary = Some((self.config.summary)());
+            self.election.own.summary = (self.config.summary)();
         }
         if let SpeakerEvent::Message(LinkMessage::Heartbeat(beat)) = event
             && self.election.hear(*beat, now)
@@ -149,13 +149,9 @@ impl Speaker<'_> {
     }
 
     async fn speak(&mut self, event: &SpeakerEvent) {
-        if self.election.has_leader() {
-            self.announcer.succeed_leader().await;
-        }
         match event {
             SpeakerEvent::Beat => self.announcer.ask().await,
-            // Without a leader, any machine that answered would get the address.
-            SpeakerEvent::Question if self.election.has_leader() => self.announcer.look_for_rivals().await,
+            SpeakerEvent::Question => self.announcer.look_for_rivals().await,
             SpeakerEvent::Message(LinkMessage::Neighbour(heard)) => self.announcer.react(heard, &self.election).await,
             _ => {}
         }
@@ -195,8 +191,7 @@ impl Speaker<'_> {
     /// Has the addresses that are in use now. A successor knows that no other machine has them.
     async fn follow(&mut self, is_successor: bool) {
         let server = self.config.server;
-        let has_leader = self.election.has_leader();
-        self.announcer.set(self.wanted(), |address| is_successor || (has_leader && Some(address) != server)).await;
+        self.announcer.set(self.wanted(), |address| is_successor || Some(address) != server).await;
     }
 
     fn wanted(&self) -> BTreeMap<IpAddr, ArpResponder> {

@@ -65,12 +65,6 @@ impl Storage {
         self.node().set_packet_loss(loss);
     }
 
-    /// Transfers leadership to another server if this one leads and another can. Returns true if this server no longer
-    /// leads.
-    pub async fn hand_over(&self) -> bool {
-        self.node().hand_over().await
-    }
-
     /// Sets what this server reports as [`StateReport::unready`](crate::StateReport::unready).
     pub fn set_unready(&self, reason: Option<&str>) {
         self.node().set_unready(reason);

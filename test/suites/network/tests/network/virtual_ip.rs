@@ -47,7 +47,6 @@ fn switch() -> Space {
 
 /// A server on a machine. To TCP clients it says its name, one letter, and then repeats what they say.
 struct Server {
-    leads: watch::Sender<bool>,
     fitness: watch::Sender<HolderEligibility>,
     shutdown: Shutdown,
     killer: oneshot::Sender<()>,
@@ -55,8 +54,7 @@ struct Server {
 }
 
 impl Server {
-    fn start(space: &Arc<Space>, name: &'static str, address: Option<&str>, leads: bool) -> Self {
-        let (leads, receiver) = watch::channel(leads);
+    fn start(space: &Arc<Space>, name: &'static str, address: Option<&str>) -> Self {
         let (fitness, told) = watch::channel(HolderEligibility::default());
         let shutdown = Shutdown::new();
         let (killer, killed) = oneshot::channel::<()>();
@@ -74,14 +72,14 @@ impl Server {
                     }
                 };
                 let config = Config {
-                    cluster: Some(1),
+                    cluster: 1,
                     summary: Arc::new(|| ClusterSummary { usage: None, origin: 1, timeline: 0, since: None }),
                     is_outdated: Arc::new(|| false),
                     conflicting_cluster: watch::Sender::default(),
                     fitness: told,
                     can_hand_over: watch::Sender::default(),
                     has_others: true,
-                    leads: receiver,
+                    leads: watch::channel(false).1,
                     spread_port: None,
                     server,
                     pool: if server.is_none() { pool() } else { Vec::new() },
@@ -95,7 +93,7 @@ impl Server {
                 }
             });
         });
-        Self { leads, fitness, shutdown, killer, thread }
+        Self { fitness, shutdown, killer, thread }
     }
 
     /// Ends the process without a chance to clean up.
@@ -189,33 +187,14 @@ fn the_address_of_a_killed_server_moves_without_a_leader() {
     let switch = switch();
     let [a, b, client] = [1, 2, 3].map(|number| machine(&switch, number));
     for address in SERVERS {
-        let first = Server::start(&a, "a", Some(address), false);
+        let first = Server::start(&a, "a", Some(address));
         until("the first one answers", || answering(&client, address).as_deref() == Some("a"));
-        let second = Server::start(&b, "b", Some(address), false);
+        let second = Server::start(&b, "b", Some(address));
         first.kill();
         until("its successor answers", || answering(&client, address).as_deref() == Some("b"));
         until("the kernel removes it", || !shows(&a, address));
         second.stop();
     }
-}
-
-#[test]
-fn an_older_server_has_the_address_while_it_leads() {
-    if !privileged() {
-        return;
-    }
-    let switch = switch();
-    let [a, b, client] = [1, 2, 3].map(|number| machine(&switch, number));
-    let address = SERVERS[0];
-    let server = Server::start(&a, "a", Some(address), false);
-    until("the server answers", || answering(&client, address).is_some());
-    // Such a server sends no heartbeats. Its kernel makes the announcement here.
-    b.ip(&format!("addr add {address} dev eth0"));
-    b.block_on(async || UdpSocket::bind((address, 0)).unwrap().send_to(b"?", "192.0.2.3:9").unwrap());
-    until("the newer one yields", || !shows(&a, address));
-    server.leads.send_replace(true);
-    until("it takes the address back", || shows(&a, address));
-    server.stop();
 }
 
 #[test]
@@ -227,7 +206,7 @@ fn an_address_of_another_machine_is_not_taken() {
     let [a, stranger, client] = [1, 2, 3].map(|number| machine(&switch, number));
     for address in SERVERS {
         stranger.ip(&format!("addr add {address} dev eth0 nodad"));
-        let server = Server::start(&a, "a", Some(address), true);
+        let server = Server::start(&a, "a", Some(address));
         // Longer than the questions take.
         let asked = Instant::now() + Duration::from_millis(2500);
         while Instant::now() < asked {
@@ -271,7 +250,7 @@ fn a_server_that_stops_hands_over_and_finishes_its_connections() {
     }
     let switch = switch();
     let [a, b, client] = [1, 2, 3].map(|number| machine(&switch, number));
-    let first = Server::start(&a, "a", None, true);
+    let first = Server::start(&a, "a", None);
     for address in SERVICE {
         until("the holder answers questions", || is_believed(&client, address, &a));
     }
@@ -279,7 +258,7 @@ fn a_server_that_stops_hands_over_and_finishes_its_connections() {
         until("the holder has the address", || answering(&client, address).as_deref() == Some("a"));
         connect(&client, address).unwrap().0
     });
-    let second = Server::start(&b, "b", None, false);
+    let second = Server::start(&b, "b", None);
     first.fitness.send_modify(|fitness| fitness.is_leaving = true);
     for address in SERVICE {
         until("its successor is heard", || is_believed(&client, address, &b));
