@@ -22,7 +22,7 @@ pub fn settings(options: &NodeOptions, access: GuardAccess, namespaces: Informer
     }
 }
 
-fn count_voters(client: Client) -> BoxFuture<'static, kube::Result<Option<usize>>> {
+fn count_voters(client: Client) -> BoxFuture<'static, kube::Result<usize>> {
     Box::pin(async move {
         let text = raw::get(&client, CONFIG_PATH).await?;
         Ok(apimachinery::json::from_str::<ClusterInfoResponse>(&text).map_err(kube::Error::SerdeError)?.voters)

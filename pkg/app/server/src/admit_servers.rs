@@ -73,7 +73,7 @@ impl JoinApi {
             client_ca: String::new(),
             server_ca: String::new(),
             admin_epoch: String::new(),
-            version: component_base::version::KUBERNETES.to_owned(),
+            version: component_base::version::git_version(),
             time: 0,
         };
         let members = Members {
@@ -156,8 +156,8 @@ impl ClusterAdminApi for JoinApi {
         let response = ClusterInfoResponse {
             cluster,
             timeline: self.members.timeline(),
-            voters: Some(self.storage().voter_ids().len()),
-            has_applications: Some(membership::unused::has_applications(&self.storage().state())),
+            voters: self.storage().voter_ids().len(),
+            has_applications: membership::unused::has_applications(&self.storage().state()),
         };
         serde_json::to_value(response).unwrap_or_default()
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use admin_api::problem::{Problem, area};
 use component_base::backoff::Backoff;
 use join::ClusterClient;
-use join::protocol::ClusterInfoResponse;
 use membership::{giving_way, unused};
 use storage::Storage;
 use virtual_ip::{ConflictingCluster, Precedence, PrecedenceReason};
@@ -60,7 +59,7 @@ fn has_more_use(other: &ConflictingCluster) -> bool {
 async fn admitting_cluster(url: &str, token: &str) -> Result<Option<u64>, join::Error> {
     let cluster = ClusterClient::find(url, token, None).await?;
     cluster.check_server_token().await?;
-    Ok(cluster.cluster_info::<ClusterInfoResponse>().await?.timeline.cluster)
+    Ok(cluster.cluster_info().await?.timeline.cluster)
 }
 
 pub fn api_url(host: IpAddr, port: u16) -> String {

@@ -59,7 +59,7 @@ async fn request_keys(
     let cluster = Arc::new(ClusterClient::find(url, token, None).await?);
     let request = KeysRequest {
         name: name.to_owned(),
-        version: component_base::version::KUBERNETES.to_owned(),
+        version: component_base::version::git_version(),
         time: SystemClock.wall().as_secs(),
         settings: options.shared_settings(),
         agent_token: options.member.agent_token().map(auth::authn::join_token::hash),

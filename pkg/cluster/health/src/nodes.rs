@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use admin_api::problem::{Problem, area};
 use admin_api::remedies::LOST_MACHINE;
 use client::{Api, Cached as _, Client};
+use component_base::release::Release;
 use failover::node_faults::{
     self, CHECK_NOT_RUN, DNS_STAND_INS_UNREACHABLE, PEERS_UNREACHABLE, POD_NETWORK_UNAVAILABLE,
     POD_NETWORK_UNREACHABLE, PODS_CANNOT_REACH_OUTSIDE, PODS_CANNOT_REACH_SERVICES, PODS_CANNOT_START,
@@ -200,6 +201,12 @@ fn judge(node: &Node, servers: &[&str]) -> Vec<Problem> {
             &absence_remedy,
         )];
     };
+
+    // The servers refuse its reports, so its conditions are old too.
+    let version = node.status.as_ref().and_then(|status| status.node_info.as_ref()).map(|info| &*info.kubelet_version);
+    if let Some(Err(refusal)) = version.and_then(Release::in_git_version).map(|release| release.check("it")) {
+        return vec![problem(area::NODES, "ReleaseTooOld", &refusal.to_string(), "Upgrade NAME.")];
+    }
 
     let mut problems = Vec::new();
     if ready.status != "True" {

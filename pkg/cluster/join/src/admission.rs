@@ -39,7 +39,7 @@ impl NodeAdmission {
                 Err(Error::Token(TokenProblem::Unknown(_))) => {
                     return Ok(CredentialVerdict::Refused(self.why_refused(own).await?));
                 }
-                answer => return answer.map(CredentialVerdict::Accepted),
+                answer => return answer.map(Box::new).map(CredentialVerdict::Accepted),
             }
         }
         Ok(CredentialVerdict::Refused(LockoutReason::UnknownAuthority))
@@ -104,7 +104,7 @@ impl NodeAdmission {
         if history.has_held(&token) {
             return Err(Error::Token(TokenProblem::Unchanged));
         }
-        let response = cluster.cluster_info::<ClusterInfoResponse>().await?;
+        let response = cluster.cluster_info().await?;
         match history.fits(&token) || history.is_related_to(&response.timeline) {
             true => Ok(cluster),
             false => Err(Error::Token(TokenProblem::NotThisMachine)),

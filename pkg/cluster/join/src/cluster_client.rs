@@ -8,11 +8,11 @@ use client::balanced::server_address;
 use client::{Client, ServerBalancer, ServerList, raw};
 use futures::future::BoxFuture;
 use pki::JoinToken;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::{Error, ServerProblem, TokenProblem};
-use crate::protocol::{ClusterInfo, KeysRequest, MemberRequest, SharedKeys, version_skew};
+use crate::protocol::messages::ReleaseSigns;
+use crate::protocol::{ClusterInfo, ClusterInfoResponse, ClusterMismatch, KeysRequest, MemberRequest, SharedKeys};
 
 const USER_AGENT: &str = "coracle-join";
 /// How long to wait for a server that is starting, and the pause between attempts.
@@ -156,48 +156,45 @@ impl ClusterClient {
         client.ok_or(Error::Token(TokenProblem::Characters))
     }
 
-    /// Reads what the server says about the cluster, see [`crate::protocol::ClusterInfoResponse`].
-    pub async fn cluster_info<T: DeserializeOwned>(&self) -> Result<T, Error> {
+    /// Reads what the server says about the cluster. Fails if its release is too old.
+    pub async fn cluster_info(&self) -> Result<ClusterInfoResponse, Error> {
         self.cluster_info_as(None).await
     }
 
     /// The same with a node's certificate, if there is one, instead of the token.
-    pub(crate) async fn cluster_info_as<T: DeserializeOwned>(
-        &self,
-        node: Option<&pki::TlsIdentity>,
-    ) -> Result<T, Error> {
+    pub(crate) async fn cluster_info_as(&self, node: Option<&pki::TlsIdentity>) -> Result<ClusterInfoResponse, Error> {
         let client = match node {
             Some(identity) => self.connect(Some(identity))?.client(USER_AGENT),
             None => self.with_token()?,
         };
         let answer = retry_while_starting(&self.url, || raw::get(&client, CONFIG_PATH)).await;
         let text = answer.map_err(|error| self.explain(&error))?;
-        apimachinery::json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })
+
+        let unreadable = |cause| Error::Response { path: CONFIG_PATH, cause };
+        let signs: ReleaseSigns = apimachinery::json::from_str(&text).map_err(unreadable)?;
+        signs.check(format!("a server of {}", JoinToken::hide_in(&self.url))).map_err(ClusterMismatch::from)?;
+        apimachinery::json::from_str(&text).map_err(unreadable)
     }
 
-    /// Gets the settings that all servers of the cluster share; `None` from a server of an earlier version.
-    pub async fn request_settings(&self) -> Result<Option<Value>, Error> {
-        let client = self.with_token()?;
-        let body = Value::Object(serde_json::Map::new());
-        match retry_while_starting(&self.url, || raw::send(&client, "POST", JOIN_SETTINGS_PATH, &body)).await {
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => Ok(None),
-            answer => answer.map(Some).map_err(|error| self.explain(&error)),
-        }
+    /// Sends a request of a joining server. A release that is too old would grant it, so this side looks first.
+    async fn request_as_server(&self, path: &str, body: Value) -> Result<Value, Error> {
+        self.cluster_info().await?;
+        self.send("POST", path, body).await
+    }
+
+    /// Gets the settings that all servers of the cluster share.
+    pub async fn request_settings(&self) -> Result<Value, Error> {
+        self.request_as_server(JOIN_SETTINGS_PATH, Value::Object(serde_json::Map::new())).await
     }
 
     /// Gets the keys that all servers of the cluster share.
     pub async fn request_keys(&self, request: &KeysRequest) -> Result<SharedKeys, Error> {
-        let response = self.send("POST", SERVERS_PATH, serde_json::to_value(request)?).await?;
+        let response = self.request_as_server(SERVERS_PATH, serde_json::to_value(request)?).await?;
         apimachinery::json::from_value(&response).map_err(|cause| Error::Response { path: SERVERS_PATH, cause })
     }
 
     /// Asks the cluster to make the server `name` a member.
     pub async fn request_membership(&self, name: &str, request: &MemberRequest) -> Result<(), Error> {
-        if request.non_voting {
-            // Only a newer server checks the versions of all.
-            let version = self.send("GET", "/version", Value::Null).await?;
-            version_skew::check_non_voter(&self.url, version["gitVersion"].as_str())?;
-        }
         self.send("POST", &server_path(name), serde_json::to_value(request)?).await.map(drop)
     }
 

@@ -123,6 +123,11 @@ pub enum TokenProblem {
 }
 
 impl Error {
+    /// Whether a server has answered whose release is too old to run beside this one.
+    pub fn is_too_old(&self) -> bool {
+        matches!(self, Self::Mismatch(ClusterMismatch::Release(_)))
+    }
+
     pub(crate) fn server(url: &str, problem: ServerProblem) -> Self {
         Self::Server { url: pki::JoinToken::hide_in(url).to_owned(), problem }
     }

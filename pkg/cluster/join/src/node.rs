@@ -1,6 +1,7 @@
 //! An agent joins a cluster as a node.
 //!
-//! An agent that has joined starts without a server, too. It does not start if the servers answer and have locked it out.
+//! An agent that has joined starts without a server, too. It does not start if the servers answer and have locked it out,
+//! or if their release is too old.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -133,6 +134,7 @@ impl JoinedNode {
                 Err(error) if cause == LockoutReason::Refused => error.to_string(),
                 Err(error) => return Err(error),
             },
+            Ok(Err(error)) if error.is_too_old() => return Err(error),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no server answers".to_owned(),
         };

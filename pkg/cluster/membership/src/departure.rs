@@ -17,8 +17,7 @@ pub struct Departure<'a> {
     /// True in any doubt.
     pub has_applications: bool,
     pub destination: &'a ClusterTimeline,
-    /// `None` for a server of an earlier version, which does not tell. Its cluster counts as empty unless it has several servers.
-    pub destination_has_applications: Option<bool>,
+    pub destination_has_applications: bool,
     /// The user has named a cluster that [`is_distinct`].
     pub is_chosen: bool,
 }
@@ -42,7 +41,7 @@ impl Departure<'_> {
 
         // Somebody has chosen the contents of a restored cluster, even if it is empty.
         let is_new = self.own.cluster != Some(theirs) && self.destination.earlier.is_empty();
-        let is_empty = is_new && !self.destination_has_applications.unwrap_or(self.destination.members.len() > 1);
+        let is_empty = is_new && !self.destination_has_applications;
         if is_empty && self.has_applications && !self.is_chosen { Err(DepartureError::NoApplications) } else { Ok(()) }
     }
 }
@@ -96,22 +95,17 @@ mod tests {
             own: &own,
             has_applications: true,
             destination: &other,
-            destination_has_applications: Some(false),
+            destination_has_applications: false,
             is_chosen: false,
         };
 
         assert_eq!(accident.check(), Err(DepartureError::NoApplications));
-        let to_earlier_version = Departure { destination_has_applications: None, ..accident };
-        assert_eq!(to_earlier_version.check(), Err(DepartureError::NoApplications));
-        let grown = ClusterTimeline { members: vec![2, 3], ..other.clone() };
-        assert_eq!(Departure { destination: &grown, ..to_earlier_version }.check(), Ok(()));
-        let back =
-            Departure { destination: &older, destination_has_applications: Some(true), is_chosen: true, ..accident };
+        let back = Departure { destination: &older, destination_has_applications: true, is_chosen: true, ..accident };
         assert_eq!(back.check(), Err(DepartureError::OlderTimeline));
 
         assert_eq!(Departure { is_chosen: true, ..accident }.check(), Ok(()));
         assert_eq!(Departure { has_applications: false, ..accident }.check(), Ok(()));
-        assert_eq!(Departure { destination_has_applications: Some(true), ..accident }.check(), Ok(()));
+        assert_eq!(Departure { destination_has_applications: true, ..accident }.check(), Ok(()));
         assert_eq!(Departure { destination: &same, ..accident }.check(), Ok(()));
         assert_eq!(Departure { destination: &newer, ..accident }.check(), Ok(()));
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use component_base::clock::{Clock as _, SystemClock};
+use component_base::release::Release;
 use join::protocol::{
     CLOCK_SKEW_MAX, ClusterTimeline, KeysRequest, MemberRequest, SharedKeys, SharedSettings, settings, version_skew,
 };
@@ -89,12 +90,8 @@ impl Members {
                  the address wrong (--node-ip, --advertise-address)?"
             )));
         }
+        self.storage.check_release_at(address).await.map_err(|error| Error::Refused(error.to_string()))?;
         if *non_voting {
-            for (member, report) in self.storage.states().await {
-                let Some(report) = report else { continue };
-                version_skew::check_non_voter(&member.name, report.version.as_deref())
-                    .map_err(|error| Error::Refused(error.to_string()))?;
-            }
             return Ok(self.storage.add_non_voting(*id, name, address).await?);
         }
         self.storage.add_member(*id, name, address).await?;
@@ -158,6 +155,7 @@ pub async fn remove_with_node(storage: &Storage, name: &str) -> Result<(), Stora
 
 /// Checks that a joining server fits a cluster with these settings.
 fn check(request: &KeysRequest, own: &SharedSettings, known: &JoiningServerInfo, now: u64) -> Result<(), String> {
+    Release::of_peer(&request.version).check("the joining server").map_err(|error| error.to_string())?;
     version_skew::check_server(&request.version, component_base::version::KUBERNETES)
         .map_err(|error| error.to_string())?;
     let skew = now.abs_diff(request.time);
@@ -204,6 +202,7 @@ mod tests {
         assert_eq!(check(&request(0, own, &settings), &settings, &known(false), CLOCK_SKEW_MAX), Ok(()));
         for (request, is_agent, expected) in [
             (request(0, "v1.2.0", &settings), false, "this server runs Kubernetes v1.2.0"),
+            (request(0, &format!("{own}+coracle0.5.0"), &settings), false, "runs a release of Coracle before"),
             (request(301, own, &settings), false, "differ by 301 s"),
             (request(0, own, &SharedSettings::new()), false, "settings differ: "),
             (request(0, own, &settings), true, "an agent has the name \"s2\""),

@@ -99,9 +99,12 @@ pub async fn check_timeline(
     let (answer, missed_rotation) =
         tokio::join!(tokio::time::timeout(limit, info), tokio::time::timeout(limit, missed_rotation));
     let missed_rotation = missed_rotation.unwrap_or(false);
-    let ClusterInfoResponse { timeline: cluster, has_applications, .. } = match answer
-        .map_or_else(|_| Err("no answer in time".to_owned()), |answer| answer.map_err(|error| error.to_string()))
-    {
+    let answer = match answer {
+        Ok(Err(error)) if error.is_too_old() => return Err(error.into()),
+        Ok(answer) => answer.map_err(|error| error.to_string()),
+        Err(_) => Err("no answer in time".to_owned()),
+    };
+    let ClusterInfoResponse { timeline: cluster, has_applications, .. } = match answer {
         Ok(info) => info,
         Err(_) if missed_rotation => return Err(StartError::MissedRotation),
         Err(error) => {
@@ -216,10 +219,9 @@ mod tests {
     #[test]
     fn a_server_with_applications_starts_whoever_has_the_address() {
         let own = StoreOwner { member: 1, cluster: Some(7), earlier: vec![6] };
-        let plan = |id, earlier: &[u64], has_applications, request| {
+        let plan = |id, earlier: &[u64], destination_has_applications, request| {
             let destination =
                 &ClusterTimeline { cluster: Some(id), earlier: earlier.to_vec(), ..ClusterTimeline::default() };
-            let destination_has_applications = Some(has_applications);
             let departure = Departure {
                 own: &own,
                 has_applications: true,

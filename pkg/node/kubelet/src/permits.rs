@@ -24,8 +24,8 @@ pub struct GuardAccess {
     pub key: PathBuf,
 }
 
-/// Asks for the number of voting servers. A server without permits tells none.
-pub type CountVoters = fn(Client) -> BoxFuture<'static, kube::Result<Option<usize>>>;
+/// Asks for the number of voting servers.
+pub type CountVoters = fn(Client) -> BoxFuture<'static, kube::Result<usize>>;
 
 #[derive(Clone)]
 pub struct PermitSettings {

@@ -37,7 +37,7 @@ struct Rejoin {
     token: String,
     cluster: ClusterClient,
     timeline: ClusterTimeline,
-    has_applications: Option<bool>,
+    has_applications: bool,
     /// The command has a token of its own, instead of that of this machine.
     is_token_given: bool,
     is_confirmed: bool,
@@ -80,7 +80,7 @@ async fn store_contents(data_dir: &Path) -> Option<StoreContents> {
         let info: Option<ClusterInfoResponse> = raw::get_object(&client, CONFIG_PATH).await.ok().flatten();
         let others = servers.members.into_iter().filter(|member| member.id != servers.answered_by);
         Some(StoreContents {
-            has_applications: info.and_then(|info| info.has_applications).unwrap_or(true),
+            has_applications: info.is_none_or(|info| info.has_applications),
             is_unused: false,
             peers: others.map(|member| member.address).collect(),
         })

@@ -29,13 +29,12 @@ pub async fn ask_others(flags: &ServerOptions, revision: u64) -> Option<Settings
     let urls = Vec::from_iter(urls.chain(flags.member.server.clone()));
 
     let answers = join_all(urls.iter().map(|url| ask(url, token.trim()))).await;
-    // Servers of 0.4.0 name no revision.
     let newest = answers.into_iter().flatten().max_by_key(|record| record["revision"].as_u64());
-    let newer = newest.filter(|record| record["revision"].as_u64().is_none_or(|theirs| theirs > revision))?;
+    let newer = newest.filter(|record| record["revision"].as_u64() > Some(revision))?;
     SettingsRecord::parse(newer.to_string().as_bytes()).ok()
 }
 
 async fn ask(url: &str, token: &str) -> Option<Value> {
     let asking = async { ClusterClient::find(url, token, None).await?.request_settings().await };
-    tokio::time::timeout(ANSWER_LIMIT, asking).await.ok()?.ok()?
+    tokio::time::timeout(ANSWER_LIMIT, asking).await.ok()?.ok()
 }

@@ -146,7 +146,7 @@ impl StartSettings {
         let member = &self.flags.member;
         let (Some(url), Some(token)) = (&member.server, member.token.read()?) else { return Ok(None) };
         let record = ClusterClient::find(url, &token, None).await?.request_settings().await?;
-        Ok(record.map(|record| SettingsRecord::parse(record.to_string().as_bytes())).transpose()?)
+        Ok(Some(SettingsRecord::parse(record.to_string().as_bytes())?))
     }
 
     fn read_restored(&mut self, header: &SharedSettings) -> anyhow::Result<SettingsRecord> {

@@ -25,8 +25,6 @@ pub enum FencingMethod {
 pub enum PermitRefusal {
     #[error("permits need {VOTERS_MIN} voting servers, and the cluster has {0}; add servers")]
     FewVoters(usize),
-    #[error("a server does not support permits; upgrade all servers")]
-    OldServer,
     #[error("its node has not confirmed the permit; if the node runs, upgrade Coracle there or read its log")]
     NoAnswer,
     #[error("its node is disarmed; remove the annotation {DISARM} from the Node")]

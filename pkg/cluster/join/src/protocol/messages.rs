@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use component_base::release::{Release, TooOld};
 use families::{HasFamily, PerFamily};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -31,13 +32,13 @@ pub struct ClusterInfo {
     pub routed_networks: Vec<IpNet>,
     /// The CAs of the clients that may call the kubelet, PEM. The first one signs.
     pub client_ca: String,
-    /// The same for servers. Earlier versions do not send it.
+    /// The same for servers. An agent's saved file may lack it until a server has answered.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub server_ca: String,
     /// See [`pki::KeySet::admin_epoch`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub admin_epoch: String,
-    /// The servers' Kubernetes version, such as `v1.37.0`.
+    /// The servers' version, such as `v1.37.0+coracle0.7.0`. Release 0.6 leaves out the second half.
     pub version: String,
     /// The server's time, in Unix seconds.
     pub time: u64,
@@ -88,12 +89,29 @@ pub struct ClusterInfoResponse {
     pub cluster: ClusterInfo,
     #[serde(rename = "lineage")]
     pub timeline: ClusterTimeline,
-    /// The number of voting servers. Servers without permits do not send it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub voters: Option<usize>,
-    /// Whether the cluster has more than the objects of a new one. Version 0.5.0 and earlier ones do not send it.
-    #[serde(default, rename = "hasApplications", skip_serializing_if = "Option::is_none")]
-    pub has_applications: Option<bool>,
+    /// The number of voting servers.
+    pub voters: usize,
+    /// Whether the cluster has more than the objects of a new one.
+    #[serde(rename = "hasApplications")]
+    pub has_applications: bool,
+}
+
+/// The fields of a [`ClusterInfoResponse`] that tell the server's release. Every release has the first.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReleaseSigns {
+    version: String,
+    /// Only a release that is too old leaves it out.
+    has_applications: Option<bool>,
+}
+
+impl ReleaseSigns {
+    pub(crate) fn check(&self, server: String) -> Result<(), TooOld> {
+        match self.has_applications {
+            Some(_) => Release::of_peer(&self.version).check(server),
+            None => Err(TooOld(server)),
+        }
+    }
 }
 
 /// Identifies the cluster to servers that may belong to another one.
@@ -110,6 +128,7 @@ pub struct ClusterTimeline {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KeysRequest {
     pub name: String,
+    /// As in [`ClusterInfo::version`].
     pub version: String,
     /// The server's time, in Unix seconds.
     pub time: u64,
@@ -153,19 +172,33 @@ mod tests {
     }
 
     #[test]
-    fn older_agents_can_read_what_servers_say() {
+    fn the_response_has_the_fields_of_the_last_release() {
         let timeline = ClusterTimeline { cluster: Some(u64::MAX), earlier: vec![1], members: vec![2] };
-        let response = ClusterInfoResponse { cluster: info(5), timeline, voters: None, has_applications: None };
+        let response = ClusterInfoResponse { cluster: info(5), timeline, voters: 3, has_applications: false };
         let response = serde_json::to_value(response).expect("JSON");
         let mut expected = serde_json::to_value(info(5)).expect("JSON");
         expected["lineage"] = json!({ "cluster": u64::MAX, "earlier": [1], "members": [2] });
+        (expected["voters"], expected["hasApplications"]) = (json!(3), json!(false));
         assert_eq!(response, expected);
         let read: ClusterInfoResponse = serde_json::from_value(response).expect("read back");
         assert_eq!((read.timeline.cluster, read.cluster.time), (Some(u64::MAX), 5));
     }
 
     #[test]
-    fn older_agents_find_the_primary_ranges_of_a_dual_stack_cluster() {
+    fn a_server_is_too_old_by_its_version_or_by_a_missing_field() {
+        for (response, passes) in [
+            (json!({ "version": "v1.37.0", "hasApplications": false }), true),
+            (json!({ "version": component_base::version::git_version(), "hasApplications": true }), true),
+            (json!({ "version": "v1.37.0", "voters": 3 }), false),
+            (json!({ "version": "v1.37.0+coracle0.5.0", "hasApplications": true }), false),
+        ] {
+            let signs = ReleaseSigns::deserialize(&response).expect("signs");
+            assert_eq!(signs.check("a".to_owned()).is_ok(), passes, "{response}");
+        }
+    }
+
+    #[test]
+    fn the_primary_ranges_of_a_dual_stack_cluster_keep_their_place() {
         let mut info = info(5);
         let single = serde_json::to_value(&info).expect("JSON");
         let v6 = json!({ "clusterCidr": "fd42::/56", "serviceCidr": "fd43::/112", "clusterDns": "fd43::a" });
@@ -179,7 +212,7 @@ mod tests {
 
     #[test]
     fn an_agent_needs_the_right_time_version_and_backend() {
-        let own = "v1.37.0+coracle0.1.0";
+        let own = "v1.37.0+coracle0.6.0";
         info(1000).check_agent(own, 1300).expect("the skew is allowed");
         for (time, now, version, expected) in [
             (1000, 1301, own, "301 s ahead of the server's"),

@@ -42,6 +42,6 @@ pub enum ClusterMismatch {
          nor more than three minor versions older; install a matching version here, or upgrade the servers first"
     )]
     AgentVersion { own: String, servers: String },
-    #[error("--non-voting: the server {server} runs Coracle 0.1, which would give this one a vote; upgrade it first")]
-    NonVoter { server: String },
+    #[error(transparent)]
+    Release(#[from] component_base::release::TooOld),
 }

@@ -1,14 +1,14 @@
 //! Which Kubernetes versions work together, by upstream's version skew policy: servers differ by at most one minor
 //! version, and an agent is at most three minor versions older than its servers, never newer.
 //!
-//! See <https://kubernetes.io/releases/version-skew-policy/>.
+//! [`component_base::release`] has the rule for Coracle's own releases. See <https://kubernetes.io/releases/version-skew-policy/>.
 
 use super::ClusterMismatch;
 
 const SERVER_SKEW: u32 = 1;
 const AGENT_SKEW: u32 = 3;
 
-/// Major and minor version of `v1.37.0+coracle0.1.0`.
+/// Major and minor version of `v1.37.0+coracle0.6.0`.
 fn major_minor(version: &str) -> Option<(u32, u32)> {
     let mut parts = version.strip_prefix('v')?.split(['.', '+', '-']);
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
@@ -30,29 +30,14 @@ pub fn check_agent(own: &str, servers: &str) -> Result<(), ClusterMismatch> {
     }
 }
 
-/// Checks that a server can lead one without a vote. Coracle 0.1 would give it a vote, and may report no version.
-pub fn check_non_voter(server: &str, version: Option<&str>) -> Result<(), ClusterMismatch> {
-    match version {
-        Some(version) if !version.contains("+coracle0.1.") => Ok(()),
-        _ => Err(ClusterMismatch::NonVoter { server: server.to_owned() }),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_release_cannot_lead_a_non_voter() {
-        let versions =
-            [None, Some("v1.37.0+coracle0.1.0.abc"), Some("v1.37.0+coracle0.2.0"), Some("v1.38.0+coracle0.10.0")];
-        assert_eq!(versions.map(|version| check_non_voter("a", version).is_ok()), [false, false, true, true]);
-    }
-
-    #[test]
     fn versions_that_work_together() {
         let cases = [
-            ("v1.37.0+coracle0.1.0", "v1.37.2", true, true),
+            ("v1.37.0+coracle0.6.0", "v1.37.2", true, true),
             ("v1.38.0", "v1.37.0", true, false),
             ("v1.36.0", "v1.37.0", true, true),
             ("v1.39.0", "v1.37.0", false, false),

@@ -85,10 +85,9 @@ impl PermitManager {
     ) -> Result<Entry, Error> {
         // A permit stays while a server is replaced.
         if !record.pods.contains_key(pod.uid()) {
-            match within(REQUEST_LIMIT, (self.settings.count_voters)(client.clone())).await? {
-                None => return Ok(Err(PermitRefusal::OldServer)),
-                Some(voters) if voters < VOTERS_MIN => return Ok(Err(PermitRefusal::FewVoters(voters))),
-                Some(_) => {}
+            let voters = within(REQUEST_LIMIT, (self.settings.count_voters)(client.clone())).await?;
+            if voters < VOTERS_MIN {
+                return Ok(Err(PermitRefusal::FewVoters(voters)));
             }
         }
         // After a power cut, the saved pod must wait for a server.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;
+use component_base::release::Release;
 use serde_json::Value;
 
 use super::NodeRequest;
@@ -44,6 +45,7 @@ pub(super) fn check(request: &NodeRequest<'_>) -> ApiResult<()> {
     if name != node {
         return request.refuse(format!("node {node:?} is not allowed to modify node {name:?}"));
     }
+    check_release(request)?;
     let (Operation::Update, Some(new), Some(old)) = (a.operation, request.new, request.old) else { return Ok(()) };
     let changed = |path: &str| set(new, path) != set(old, path);
     if has(new, "spec/configSource") && changed("spec/configSource") {
@@ -61,6 +63,19 @@ pub(super) fn check(request: &NodeRequest<'_>) -> ApiResult<()> {
         return request.refuse(format!("node {node:?} is not allowed to modify ownerReferences"));
     }
     Ok(())
+}
+
+/// Refuses the registration and the reports of a kubelet whose release is too old, which nothing else that it sends reveals.
+/// Other writes pass: just after an upgrade, the stored version is still the old one.
+fn check_release(request: &NodeRequest<'_>) -> ApiResult<()> {
+    let is_report = |new: &&Value| request.old.is_none_or(|old| heartbeat(old) != heartbeat(new));
+    let version = request.new.filter(is_report).map(|new| new.str_at("status/nodeInfo/kubeletVersion"));
+    let Some(release) = version.and_then(Release::in_git_version) else { return Ok(()) };
+    release.check(format_args!("node {}", request.node)).or_else(|refusal| request.refuse(refusal))
+}
+
+fn heartbeat(node: &Value) -> Option<&Value> {
+    node.array_at("status/conditions").iter().find(|condition| condition["type"] == "Ready")?.get("lastHeartbeatTime")
 }
 
 /// Treats an absent field, null and an empty list alike.

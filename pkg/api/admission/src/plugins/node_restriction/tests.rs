@@ -39,6 +39,27 @@ fn mirror() -> Value {
 }
 
 #[test]
+fn a_kubelet_of_an_old_release_cannot_register_or_report() {
+    let node = |version: &str, heartbeat: &str| {
+        let ready = json!({"type": "Ready", "lastHeartbeatTime": heartbeat});
+        json!({"metadata": {"name": "n1"}, "status": {"nodeInfo": {"kubeletVersion": version}, "conditions": [ready]}})
+    };
+    let create = by_node(Operation::Create, "", "nodes").named("n1");
+    let update = by_node(Operation::Update, "", "nodes").of("status").named("n1");
+    let stored = node("v1.37.0+coracle0.5.0", "earlier");
+    let own = component_base::version::git_version();
+
+    for (version, passes) in [("v1.37.0+coracle0.5.0", false), (own.as_str(), true), ("v1.37.0", true)] {
+        let sent = node(version, "now");
+        for refusal in [why(&create, Some(&sent), None), why(&update, Some(&sent), Some(&stored))] {
+            assert_eq!(refusal.is_empty(), passes, "{version}: {refusal}");
+            assert!(passes || refusal.starts_with("node n1 runs a release of Coracle before"), "{refusal}");
+        }
+    }
+    assert_eq!(why(&update, Some(&stored), Some(&stored)), "", "another part of an upgraded agent writes first");
+}
+
+#[test]
 fn mirror_pods_only() {
     let create = by_node(Operation::Create, "", "pods").named("m");
     assert_eq!(why(&create, Some(&mirror()), None), "");
