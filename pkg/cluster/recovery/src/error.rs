@@ -89,6 +89,8 @@ pub enum RecoveryError {
     LaterWorkload(String),
     #[error("interrupted")]
     Interrupted,
+    #[error(transparent)]
+    NoController(#[from] volume_api::volume_operation::NoController),
 
     #[error("`coracle recover {0}` has not finished; repeat it, or give it up with `{way}`", way = way_out(None))]
     OtherUnfinished(String),

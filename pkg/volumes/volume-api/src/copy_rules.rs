@@ -28,7 +28,7 @@ impl CopyObstacle {
     pub fn of(volume: &LocalVolume, cluster: &str) -> Option<Self> {
         let record = &volume.record;
         let obstacles = [
-            (volume.operation().is_some() || record.operation.is_some(), Self::Reserved),
+            (volume.operation().is_some(), Self::Reserved),
             (record.newer_data.is_some(), Self::WentBack),
             (record.fault == Some(DataFault::Missing), Self::Missing),
             (record.put_back.is_some(), Self::SetAside),

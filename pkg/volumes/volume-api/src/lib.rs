@@ -29,7 +29,6 @@ pub mod job;
 pub mod job_thread;
 pub mod keys;
 pub mod location;
-pub mod operation;
 pub mod placement;
 pub mod record;
 pub mod report;

@@ -14,7 +14,6 @@ use crate::counter::CopyCounter;
 use crate::files::RepositoryName;
 use crate::job::Progress;
 use crate::location::VolumeLocation;
-use crate::operation::{Operation, OperationOutcome};
 use crate::stamp::timeline::{NewerData, TimelinePoint};
 use crate::stamp::{DataVersion, is_default};
 use crate::upgrades::UpgradeState;
@@ -41,9 +40,7 @@ pub struct VolumeRecord {
     /// The node that gets the next standby copy.
     #[serde(skip_serializing_if = "is_default")]
     pub standby_node: Option<String>,
-    /// The request of a command of version 0.3.0, and the answer for which it waits.
-    #[serde(skip_serializing_if = "is_default")]
-    pub operation: Option<Operation>,
+    /// The end of the last operation that has reserved the volume.
     #[serde(skip_serializing_if = "is_default")]
     pub outcome: Option<OperationOutcome>,
     /// Of the running backup.
@@ -121,6 +118,22 @@ pub struct VolumeRecord {
     pub objects_state: ObjectsState,
     #[serde(skip_serializing_if = "is_default")]
     pub upgrades: UpgradeState,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct OperationOutcome {
+    pub id: String,
+    pub time: Timestamp,
+    pub result: OperationResult,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationResult {
+    Done,
+    /// Stored records also have the second name.
+    #[serde(alias = "HasData")]
+    Failed,
 }
 
 /// A backup of another namespace that may fill a new volume. Only those who may write PersistentVolumes can grant it.

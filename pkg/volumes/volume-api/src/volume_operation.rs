@@ -18,13 +18,16 @@ use crate::stamp::timeline::Timeline;
 pub const DEFINITION: &str = include_str!("volume_operation.yaml");
 /// Keeps an operation that is deleted until it is rolled back.
 pub const FINALIZER: &str = "coracle.io/volume-operation";
-/// An annotation with the ID of the [request](crate::operation) that the operation serves.
-pub const REQUEST: &str = "coracle.io/request";
 /// Begins a `fromVolume` that names a version. A server of 0.4.0 would drop a field of its own, and take the newest backup;
 /// this way it finds none.
 const VERSION_PREFIX: &str = "version:";
 /// The operations that commands and the controller create stay for a week.
 const KEPT_SECONDS: u32 = 7 * 24 * 3600;
+
+/// A command has waited in vain for a controller. Its operations have changed nothing, and no longer exist.
+#[derive(Debug, thiserror::Error)]
+#[error("no controller takes the operation, so it will not run; see `coracle status`")]
+pub struct NoController;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

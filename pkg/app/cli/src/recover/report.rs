@@ -1,7 +1,5 @@
 //! Prints the plans, the progress and the lists of a recovery.
 
-use std::time::Duration;
-
 use apimachinery::time::format;
 use async_trait::async_trait;
 use client::{Cached as _, Client};
@@ -16,19 +14,21 @@ use recovery::plan::objects::{NAMESPACE, ObjectName, listed};
 use recovery::plan::promise::{PromisedData, writes_since};
 use recovery::plan::writes::ObjectAction;
 use recovery::{RecoveryError, RecoveryObserver, Undo};
-use volume_api::volume_operation::{DataSource, OperationStep, VolumeOperation};
+use volume_api::volume_operation::{DataSource, NoController, OperationStep, VolumeOperation};
 use volume_plan::Refusal;
 
 use crate::output::{print_table, printable};
 use crate::volume::operations;
 
-/// The time for the controller to start.
-const START_LIMIT: Duration = Duration::from_secs(60);
 const ROWS_MAX: usize = 30;
 
 pub struct TerminalObserver;
 
-/// Only Ctrl-C makes the functions of [`operations`] fail.
+/// The functions of [`operations`] fail only for these two causes.
+fn cause_of(error: anyhow::Error) -> RecoveryError {
+    error.downcast::<NoController>().map_or(RecoveryError::Interrupted, RecoveryError::from)
+}
+
 #[async_trait(?Send)]
 impl RecoveryObserver for TerminalObserver {
     fn report(&self, step: &str) {
@@ -40,11 +40,11 @@ impl RecoveryObserver for TerminalObserver {
     }
 
     async fn run(&self, client: &Client, wanted: Vec<VolumeOperation>) -> Result<Vec<VolumeOperation>, RecoveryError> {
-        operations::run(client, wanted, &mut print_end).await.map_err(|_| RecoveryError::Interrupted)
+        operations::run(client, wanted, &mut print_end).await.map_err(cause_of)
     }
 
     async fn follow(&self, client: &Client, all: &mut [VolumeOperation]) -> Result<(), RecoveryError> {
-        operations::follow(client, all, START_LIMIT, &mut print_end).await.map_err(|_| RecoveryError::Interrupted)
+        operations::follow(client, all, &mut print_end).await.map_err(cause_of)
     }
 }
 

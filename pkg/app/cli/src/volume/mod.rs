@@ -6,7 +6,6 @@ pub(crate) mod cluster;
 #[cfg(test)]
 pub(crate) mod example;
 mod follow;
-mod legacy;
 pub(crate) mod list;
 pub(crate) mod operations;
 mod progress;

@@ -8,41 +8,33 @@ use component_base::Shutdown;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{DeleteParams, ObjectMeta, PostParams, Preconditions};
 use tokio::time::Instant;
-use volume_api::volume_operation::{DataSource, OperationAction, OperationStatus, OperationStep, VolumeOperation};
+use volume_api::volume_operation::{
+    DataSource, NoController, OperationAction, OperationStatus, OperationStep, VolumeOperation,
+};
 
 use super::cluster::explain;
 use super::progress::{ProgressLine, operation_activity};
 
 /// Enough for a server that has just started to win the controllers' Lease.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const CONTROLLER_PATIENCE: Duration = Duration::from_secs(60);
 /// A kind that is not served cannot be watched.
 const KIND_RETRY: Duration = Duration::from_millis(500);
-const UNTAKEN: &str = "no controller takes the operation; check `coracle status`, and upgrade all servers";
 
 /// It is called once for each operation, at its end.
 pub type OnEnd<'a> = &'a mut dyn FnMut(&VolumeOperation);
 
 /// Creates the operations with their namespaces, and returns their last states in the same order. One that cannot be
-/// created, is deleted or is taken by no controller has the step `Failed`.
+/// created or is deleted has the step `Failed`. Fails at Ctrl-C, and with [`NoController`].
 pub async fn run(
     client: &Client,
-    wanted: Vec<VolumeOperation>,
-    on_end: OnEnd<'_>,
-) -> anyhow::Result<Vec<VolumeOperation>> {
-    run_within(client, wanted, START_PATIENCE, on_end).await
-}
-
-/// The same, with a time limit for the controller's first sign.
-pub async fn run_within(
-    client: &Client,
     mut operations: Vec<VolumeOperation>,
-    patience: Duration,
     on_end: OnEnd<'_>,
 ) -> anyhow::Result<Vec<VolumeOperation>> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + CONTROLLER_PATIENCE;
     for operation in &mut operations {
         match create(client, operation, deadline).await {
             Ok(created) => *operation = created,
+            Err(error) if error.is::<NoController>() => return Err(error),
             Err(error) => {
                 fail(operation, &format!("{error:#}"));
                 on_end(operation);
@@ -50,13 +42,8 @@ pub async fn run_within(
         }
     }
 
-    follow(client, &mut operations, patience, on_end).await?;
+    follow(client, &mut operations, on_end).await?;
     Ok(operations)
-}
-
-/// Whether the operation has failed for lack of a controller. It has then changed nothing, and does not exist.
-pub fn is_untaken(operation: &VolumeOperation) -> bool {
-    operation.status.message == UNTAKEN
 }
 
 fn fail(operation: &mut VolumeOperation, message: &str) {
@@ -79,7 +66,7 @@ async fn create(client: &Client, operation: &VolumeOperation, deadline: Instant)
             created => return created.map_err(explain),
         }
         if Instant::now() >= deadline {
-            bail!(UNTAKEN);
+            bail!(NoController);
         }
         line.show("waiting for the controller to define the kind VolumeOperation");
         tokio::time::sleep(KIND_RETRY).await;
@@ -100,19 +87,14 @@ async fn ensure_namespace(client: &Client, name: &str, action: OperationAction) 
     }
 }
 
-/// Keeps existing operations up to date until all have ended.
-pub async fn follow(
-    client: &Client,
-    operations: &mut [VolumeOperation],
-    patience: Duration,
-    on_end: OnEnd<'_>,
-) -> anyhow::Result<()> {
+/// Keeps existing operations up to date until all have ended. It fails as [`run`] does.
+pub async fn follow(client: &Client, operations: &mut [VolumeOperation], on_end: OnEnd<'_>) -> anyhow::Result<()> {
     let mut waiting: Vec<_> = operations.iter_mut().filter(|it| !it.status.step.has_ended()).collect();
     if waiting.is_empty() {
         return Ok(());
     }
 
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + CONTROLLER_PATIENCE;
     let informer = Informers::new(client.clone(), Shutdown::new()).get::<VolumeOperation>(WatchScope::all());
     let mut changes = informer.subscribe();
     let mut line = ProgressLine::new();
@@ -132,6 +114,7 @@ pub async fn follow(
             for operation in &mut waiting {
                 withdraw(client, operation).await;
             }
+            ensure!(!waiting.iter().all(|it| it.status.step.has_ended()), NoController);
         }
 
         for ended in waiting.extract_if(.., |it| it.status.step.has_ended()) {
@@ -175,6 +158,60 @@ async fn withdraw(client: &Client, operation: &mut VolumeOperation) {
     let preconditions = Preconditions { uid: None, resource_version: operation.metadata.resource_version.clone() };
     let parameters = DeleteParams::default().preconditions(preconditions);
     if api(client, operation.namespace()).delete(operation.name(), &parameters).await.is_ok() {
-        fail(operation, UNTAKEN);
+        fail(operation, &NoController.to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::{Arc, Mutex};
+
+    use http::{Method, Request, Response};
+    use kube::client::Body;
+    use serde_json::{Value, json};
+    use volume_api::volume_operation::OperationSpec;
+
+    use super::*;
+
+    /// The method and the path of each write that the server has got.
+    type Writes = Arc<Mutex<Vec<String>>>;
+
+    /// A server without controllers. Only one that has had them knows the kind.
+    async fn answer(request: Request<Body>, knows_kind: bool, writes: Writes) -> Result<Response<Body>, Infallible> {
+        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        if request.uri().query().is_some_and(|query| query.contains("watch=")) {
+            return std::future::pending().await;
+        }
+
+        let object = json!({"metadata": {"namespace": "shop", "name": "move-1", "resourceVersion": "1"}});
+        let (code, body): (u16, Value) = match method {
+            Method::GET if path.ends_with("/volumeoperations") => {
+                (200, json!({"metadata": {"resourceVersion": "1"}, "items": [object]}))
+            }
+            Method::GET => (200, object),
+            _ if !knows_kind => (404, json!({"kind": "Status", "status": "Failure", "code": 404})),
+            _ => {
+                writes.lock().unwrap().push(format!("{method} {path}"));
+                (200, object)
+            }
+        };
+        Ok(Response::builder().status(code).body(Body::from(body.to_string().into_bytes())).unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_move_without_a_controller_fails_and_leaves_nothing_behind() {
+        let collection = "/apis/coracle.io/v1/namespaces/shop/volumeoperations";
+        let withdrawn = vec![format!("POST {collection}"), format!("DELETE {collection}/move-1")];
+        for (knows_kind, expected) in [(true, withdrawn), (false, Vec::new())] {
+            let writes = Writes::default();
+            let seen = writes.clone();
+            let server = tower::service_fn(move |request| answer(request, knows_kind, seen.clone()));
+            let spec = OperationSpec { action: OperationAction::Move, ..OperationSpec::default() };
+
+            let ended = run(&Client::new(server, "shop"), vec![VolumeOperation::new("shop", spec)], &mut |_| ()).await;
+            assert!(ended.as_ref().is_err_and(|error| error.is::<NoController>()), "{ended:?}");
+            assert_eq!(*writes.lock().unwrap(), expected);
+        }
     }
 }

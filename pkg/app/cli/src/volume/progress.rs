@@ -38,17 +38,11 @@ pub fn operation_activity(operation: &VolumeOperation) -> String {
     format!("{noun}{to}: {doing}{trouble}")
 }
 
-/// A backup, or a request in the form of version 0.3.0.
+/// The progress of a backup.
 pub fn record_activity(volume: &LocalVolume) -> Option<String> {
     let record = &volume.record;
-    let progress = describe(record.progress.as_ref());
-    let Some(operation) = &record.operation else {
-        return progress.or_else(|| record.backup_request.as_ref().map(|_| "waiting for its backup".to_owned()));
-    };
-
-    let trouble = operation.failure.as_ref().map(|failure| format!(" ({failure})")).unwrap_or_default();
-    let doing = progress.unwrap_or_else(|| operation.step.describe().to_owned());
-    Some(format!("{} to {}: {doing}{trouble}", operation.kind.noun(), operation.to))
+    describe(record.progress.as_ref())
+        .or_else(|| record.backup_request.as_ref().map(|_| "waiting for its backup".to_owned()))
 }
 
 /// A spinner on a terminal, and otherwise a line every few seconds.
@@ -121,7 +115,7 @@ impl Tally {
     }
 
     /// Adds a plan that was carried out.
-    pub fn add_plan(&mut self, operation: &VolumeOperation, plan: &ClaimPlan) {
+    fn add_plan(&mut self, operation: &VolumeOperation, plan: &ClaimPlan) {
         let spec = &operation.spec;
         let wants_backup = spec.action == OperationAction::Restore && spec.claims.contains(&plan.claim);
         let lacks_backup = plan.source == DataSource::Empty || !plan.has_work() && !plan.rebinds;

@@ -7,10 +7,8 @@ use apimachinery::time::format;
 use config::volumes::{ClaimSelection, StandbyOptions};
 use failover::storage::STANDBY;
 use indicatif::HumanBytes;
-use jiff::Timestamp;
 use volume_api::backup_request::BackupLifetime;
 use volume_api::job::CopyMethod;
-use volume_api::operation::Operation;
 use volume_api::record::Beginning;
 use volume_api::standby::{INTERVAL, PARAMETERS, StandbySettings, StandbySettingsError};
 use volume_api::volume::{self, LocalVolume};
@@ -54,7 +52,7 @@ pub async fn back_up(
             volume::update(&cluster.client, name, |volume| volume.record.backup.reads_all = true).await?;
         }
     }
-    let id = Operation::new_id(Timestamp::now());
+    let id = uuid::Uuid::new_v4().to_string();
     for name in &names {
         volume::update(&cluster.client, name, |volume| volume.record.request_backup(&id, lifetime)).await?;
     }

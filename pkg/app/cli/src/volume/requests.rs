@@ -1,24 +1,19 @@
 //! Moves, promotions and choices, and the way of every request to the controller. The plan has all checks.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use client::{Api, Cached as _, ObjectKey};
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-use volume_api::catalogue::BackupListing;
 use volume_api::volume::LocalVolume;
-use volume_api::volume_operation::{OperationAction, OperationSpec, OperationStep, VolumeOperation};
+use volume_api::volume_operation::{NoController, OperationAction, OperationSpec, OperationStep, VolumeOperation};
 use volume_plan::{ClusterFacts, Refusal, observe, survey, versions};
 
 use super::cluster::{VolumeCluster, explain};
+use super::operations;
 use super::progress::Tally;
-use super::{legacy, operations};
-
-/// Longer than a change of the leader takes. After this time, the leader is taken to run version 0.3.0.
-const CONTROLLER_PATIENCE: Duration = Duration::from_secs(20);
 
 /// One operation for each group of these claims that can succeed or fail alone.
 pub fn split(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSpec) -> Vec<VolumeOperation> {
@@ -37,22 +32,8 @@ pub fn split(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSpec) -
 }
 
 /// Runs the operations to their ends, and prints the results.
-pub async fn submit(
-    cluster: &VolumeCluster,
-    wanted: Vec<VolumeOperation>,
-    backups: BackupListing,
-    mut tally: Tally,
-) -> anyhow::Result<()> {
-    let mut untaken = Vec::new();
-    let mut on_end = |ended: &VolumeOperation| match operations::is_untaken(ended) {
-        true => untaken.push(ended.clone()),
-        false => tally.add_operation(ended),
-    };
-    operations::run_within(&cluster.client, wanted, CONTROLLER_PATIENCE, &mut on_end).await?;
-
-    if !untaken.is_empty() {
-        legacy::run(&cluster.client, &untaken, backups, &mut tally).await?;
-    }
+pub async fn submit(cluster: &VolumeCluster, wanted: Vec<VolumeOperation>, mut tally: Tally) -> anyhow::Result<()> {
+    operations::run(&cluster.client, wanted, &mut |ended| tally.add_operation(ended)).await?;
     tally.finish()
 }
 
@@ -65,7 +46,7 @@ async fn objects(cluster: &VolumeCluster, namespace: Option<&str>) -> anyhow::Re
 async fn run_on(cluster: &VolumeCluster, claims: &[String], spec: OperationSpec) -> anyhow::Result<()> {
     let facts = objects(cluster, Some(cluster.namespace())).await?;
     let claims: Vec<_> = claims.iter().map(|name| cluster.key(name)).collect();
-    submit(cluster, split(&facts, &claims, &spec), BackupListing::default(), Tally::default()).await
+    submit(cluster, split(&facts, &claims, &spec), Tally::default()).await
 }
 
 fn towards(action: OperationAction, node: &str) -> OperationSpec {
@@ -87,7 +68,7 @@ pub async fn choose(cluster: &VolumeCluster, claim: &str, node: &str) -> anyhow:
             alone: false,
             ..OperationSpec::of_version(claim, &version.id)
         };
-        return super::versions::submit(&cluster.client, cluster.namespace(), spec).await;
+        return super::versions::submit(cluster, spec).await;
     }
 
     choose_directory(cluster, claim, node).await
@@ -128,7 +109,7 @@ pub async fn move_all(cluster: &VolumeCluster, from: &str, to: Option<&str>) -> 
         }
         println!("Node {from} has no local volume.");
     }
-    submit(cluster, split(&facts, &claims, &spec), BackupListing::default(), Tally::default()).await
+    submit(cluster, split(&facts, &claims, &spec), Tally::default()).await
 }
 
 /// An operation names a released volume itself, in the namespace of its old claim if that still takes objects.
@@ -160,7 +141,8 @@ pub async fn cancel(cluster: &VolumeCluster, claim: &str) -> anyhow::Result<()> 
     let mut running = survey::running_operations(client).await.map_err(explain)?;
     running.retain(|operation| concerns(operation, &claim) || reserving.contains(&operation.object_key()));
     if running.is_empty() {
-        return legacy::cancel(client, cluster.volume_of(&claim)?).await;
+        cluster.volume_of(&claim)?;
+        bail!("no move, restore or promotion of {claim} is under way");
     }
 
     let patch = Patch::Merge(json!({"spec": {"cancel": true}}));
@@ -177,6 +159,9 @@ pub async fn cancel(cluster: &VolumeCluster, claim: &str) -> anyhow::Result<()> 
         let late = if ended.status.step == OperationStep::Complete { "it was too late to cancel. " } else { "" };
         tally.add(&claim, Ok(format!("{late}{message}")));
     };
-    operations::follow(client, &mut running, CONTROLLER_PATIENCE, &mut on_end).await?;
+    match operations::follow(client, &mut running, &mut on_end).await {
+        Err(error) if error.is::<NoController>() => tally.add(&claim, Ok("it was cancelled".to_owned())),
+        outcome => outcome?,
+    }
     tally.finish()
 }

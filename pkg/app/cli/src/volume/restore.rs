@@ -30,7 +30,7 @@ pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::R
             eprintln!("warning: {warning}");
         }
         back_up_first(cluster, [&VolumeOperation::new(cluster.namespace(), spec.clone())]).await?;
-        return versions::submit(&cluster.client, cluster.namespace(), spec).await;
+        return versions::submit(cluster, spec).await;
     }
 
     let selection = &options.selection;
@@ -72,7 +72,7 @@ pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::R
     }
     let accepted = operations.iter().filter(|it| volume_plan::resolve(&facts, it.namespace(), &it.spec).is_ok());
     back_up_first(cluster, accepted).await?;
-    requests::submit(cluster, operations, facts.backups, tally).await
+    requests::submit(cluster, operations, tally).await
 }
 
 /// Backs up the data that these operations replace.

@@ -32,7 +32,7 @@ pub struct VolumeRow {
 fn state(facts: &ClusterFacts, volume: &LocalVolume) -> &'static str {
     let record = &volume.record;
     match &record.fault {
-        _ if volume.operation().is_some() || record.operation.is_some() => "busy",
+        _ if volume.operation().is_some() => "busy",
         _ if record.beginning == Beginning::AwaitsRestore => "awaits its backup",
         _ if record.has_two_versions() => "two versions",
         Some(_) => "missing",

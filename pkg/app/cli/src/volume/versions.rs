@@ -16,9 +16,9 @@ use volume_plan::versions::{self, ClaimVersion, VersionData, VersionKind};
 use volume_plan::{ClusterFacts, Refusal, observe, survey};
 
 use super::backups::BackupCatalogue;
-use super::cluster::explain;
-use super::operations;
+use super::cluster::{VolumeCluster, explain};
 use super::progress::Tally;
+use super::requests;
 use crate::output::{print_table, printable};
 
 #[derive(Clone, Serialize)]
@@ -203,16 +203,9 @@ pub async fn check(
     Ok(group.iter().filter(|other| mixes_instants && **other != claim).map(warning).collect())
 }
 
-pub async fn submit(client: &Client, namespace: &str, spec: OperationSpec) -> anyhow::Result<()> {
+pub async fn submit(cluster: &VolumeCluster, spec: OperationSpec) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     // A claim that has the version already is no failure.
     tally.accepts_data = spec.replace;
-    let ended = operations::run(client, vec![VolumeOperation::new(namespace, spec)], &mut |_| ()).await?;
-    for operation in &ended {
-        // A leader of 0.4.0 takes the version for the name of a volume.
-        let is_unknown = operation.spec.from_volume.as_ref().is_some_and(|it| operation.status.message.contains(it));
-        ensure!(!is_unknown, super::legacy::TOO_OLD);
-        tally.add_operation(operation);
-    }
-    tally.finish()
+    requests::submit(cluster, vec![VolumeOperation::new(cluster.namespace(), spec)], tally).await
 }

@@ -1,10 +1,9 @@
 //! Single histories with a known right result.
 
 use client::ObjectKey;
-use volume_api::operation::{self as request, Operation, OperationKind, OperationResult};
 use volume_api::placement::Misfit;
 use volume_api::record::DataFault;
-use volume_api::volume::{LocalVolume, affinity_to_no_node};
+use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationSpec, OperationStep};
 use volume_plan::{ClusterFacts, Refusal, left_out, resolve, upkeep};
 
@@ -72,18 +71,6 @@ impl World {
         self.restore_store(&snapshot);
         self.switch_on("a");
         writes
-    }
-
-    fn write_old_request(&mut self, change: impl Fn(&mut LocalVolume, &mut Operation)) {
-        let names: Vec<_> = self.bound().unwrap().into_iter().map(|volume| volume.name).collect();
-        let common = Operation::new(Operation::new_id(self.now), OperationKind::Move, "c", self.now);
-        for name in &names {
-            self.change_volume(name, |volume| {
-                let mut request = common.clone().among(&names, name);
-                change(volume, &mut request);
-                volume.record.operation = Some(request);
-            });
-        }
     }
 }
 
@@ -313,34 +300,4 @@ fn a_chosen_node_that_does_not_exist_stays_out_of_the_record() {
     let effects = upkeep::next(&facts, &facts.volumes[0]);
     let Some(volume_plan::Effect::WriteVolume(written)) = effects.first() else { panic!("no write") };
     assert!(written.record.copies_on == sound && written.record.standby_node != Some(long));
-}
-
-#[test]
-fn a_command_of_the_last_release_gets_its_answer() {
-    let mut world = running(PLAIN);
-    let writes = world.writes();
-    world.write_old_request(|_, _| ());
-    let id = world.first().record.operation.unwrap().id;
-
-    world.assert_runs_on("c", &writes);
-    assert_eq!(world.first().record.outcome.map(|it| (it.id, it.result)), Some((id, OperationResult::Done)));
-}
-
-#[test]
-fn a_move_that_the_last_release_has_begun_is_rolled_back() {
-    let mut world = running(PLAIN);
-    let writes = world.writes();
-    world.delete_pod();
-    world.write_old_request(|volume, request| {
-        (request.step, request.affinity) = (request::OperationStep::Stopping, volume.affinity().cloned());
-        volume.set_affinity(affinity_to_no_node());
-        volume.record.version = None;
-    });
-    let (id, time) = (world.first().record.operation.unwrap().id, world.now);
-    for directory in &mut world.machine("a").directories {
-        (directory.role, directory.stamp) = (volume_api::inventory::DataRole::SetAside { id: id.clone(), time }, None);
-    }
-
-    world.assert_runs_on("a", &writes);
-    assert_eq!(world.first().record.outcome.unwrap().result, OperationResult::Failed);
 }

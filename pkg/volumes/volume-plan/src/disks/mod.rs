@@ -286,6 +286,6 @@ pub(crate) fn has_stranded_copy_at_home(facts: &ClusterFacts, volume: &LocalVolu
 
 /// `None` while the controller changes the volume's directories.
 pub fn settled_verdict(facts: &ClusterFacts, volume: &LocalVolume) -> Option<DataVerdict> {
-    let is_changing = volume.operation().is_some() || volume.record.operation.is_some() || volume.is_ending();
+    let is_changing = volume.operation().is_some() || volume.is_ending();
     (!is_changing).then(|| verdict(facts, volume))
 }

@@ -13,8 +13,7 @@ use volume_api::excerpt;
 use volume_api::files::RepositoryName;
 use volume_api::inventory::DataRole;
 use volume_api::job::Task;
-use volume_api::operation::{OperationOutcome, OperationResult};
-use volume_api::record::{Beginning, DataFault, OldDirectory};
+use volume_api::record::{Beginning, DataFault, OldDirectory, OperationOutcome, OperationResult};
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{
     ClaimPlan, DataSource, FINALIZER, OperationAction, OperationStatus, OperationStep, VolumeOperation,
@@ -223,15 +222,7 @@ pub fn release(facts: &ClusterFacts, volume: &mut LocalVolume, affinity: Option<
     }
 }
 
-/// Commands of version 0.3.0 wait for this.
-pub fn record_outcome(
-    facts: &ClusterFacts,
-    volume: &mut LocalVolume,
-    id: &str,
-    result: OperationResult,
-    message: &str,
-) {
-    volume.record.operation.take_if(|request| request.id == id);
+fn record_outcome(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, result: OperationResult, message: &str) {
     volume.record.outcome =
         Some(OperationOutcome { id: id.to_owned(), time: facts.now, result, message: excerpt(message, 2000) });
 }

@@ -17,6 +17,7 @@ use volume_api::volume_operation::{
     ClaimPlan, DataSource, FINALIZER, OperationAction, OperationStatus, OperationStep, VolumeOperation,
 };
 
+pub use self::endings::{record_arrival, record_rollback};
 use crate::disks::{self, DataVerdict};
 use crate::effect::{Effect, PlannedJob};
 use crate::facts::ClusterFacts;
@@ -171,14 +172,7 @@ fn work(facts: &ClusterFacts, operation: &VolumeOperation) -> Result<Vec<Effect>
 
 /// Keeps new pods away from the volume.
 fn close(volume: &LocalVolume) -> Option<Effect> {
-    let is_closed = volume.is_closed() && volume.record.operation.is_none();
-    (!is_closed).then(|| {
-        Effect::change(volume, |volume| {
-            volume.set_affinity(affinity_to_no_node());
-            // From now on, a leader of version 0.3.0 must not start the request again.
-            volume.record.operation = None;
-        })
-    })
+    (!volume.is_closed()).then(|| Effect::change(volume, |volume| volume.set_affinity(affinity_to_no_node())))
 }
 
 fn end_pods(

@@ -9,7 +9,7 @@ use volume_api::record::{Beginning, CompleteCopy, DataFault};
 use volume_api::stamp::DataVersion;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{
-    ClaimPlan, ClaimState, DataSource, OperationAction, OperationStatus, OperationStep, REQUEST, VolumeOperation,
+    ClaimPlan, ClaimState, DataSource, OperationAction, OperationStatus, OperationStep, VolumeOperation,
 };
 
 use super::{advance, after_failure, endings, failed, has_data, reserved};
@@ -41,12 +41,6 @@ pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
     let uid = operation.metadata.uid.as_deref().unwrap_or_default();
     let mut status = advance(&OperationStatus { claims, ..status }, OperationStep::Preparing);
     status.id = format!("{}-{uid:.4}", facts.now.strftime(disks::ID_FORMAT));
-    // A command of version 0.3.0 waits for its own ID. Only the volumes prove that it has asked.
-    let request = operation.metadata.annotations.as_ref().and_then(|all| all.get(REQUEST));
-    let requests = status.claims.iter().filter_map(|plan| facts.volume(&plan.volume)?.record.operation.as_ref());
-    if let Some(id) = requests.map(|it| it.id.clone()).find(|id| Some(id) == request) {
-        status.id = id;
-    }
 
     for (index, plan) in status.claims.iter_mut().enumerate() {
         if plan.is_new && plan.volume.is_empty() {

@@ -27,7 +27,7 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -
             volume,
             OperationSpec { node: Some(node.clone()), machine_is_off: true, ..spec(OperationAction::Choose) },
         ),
-        _ if !volume.is_bound() || volume.record.operation.is_some() => Vec::new(),
+        _ if !volume.is_bound() => Vec::new(),
         _ if volume.record.beginning == Beginning::AwaitsRestore => {
             request(facts, volume, OperationSpec { alone: true, ..spec(OperationAction::Recover) })
         }
@@ -75,19 +75,14 @@ pub fn address(volume: &LocalVolume) -> ObjectKey {
     if volume.is_released() { ObjectKey::new(SYSTEM_NAMESPACE, &volume.name) } else { volume.claim.clone() }
 }
 
-pub fn named_operation(namespace: &str, name: String, spec: OperationSpec) -> Box<VolumeOperation> {
-    let mut operation = Box::new(VolumeOperation::new(namespace, spec));
-    operation.metadata.generate_name = None;
-    operation.metadata.name = Some(name);
-    operation
-}
-
 /// A volume has one name for each action, so no repetition starts a second operation, and failures do not pile up.
 fn request(facts: &ClusterFacts, volume: &LocalVolume, spec: OperationSpec) -> Vec<Effect> {
     let address = address(volume);
     let name = format!("{}-{}", spec.action.noun(), volume.name);
-    let operation =
-        named_operation(&address.namespace, name, OperationSpec { claims: vec![address.name.to_string()], ..spec });
+    let spec = OperationSpec { claims: vec![address.name.to_string()], ..spec };
+    let mut operation = Box::new(VolumeOperation::new(&address.namespace, spec));
+    operation.metadata.generate_name = None;
+    operation.metadata.name = Some(name);
     let Some(earlier) = facts.operation(&operation.object_key()) else {
         return vec![Effect::WriteOperation(operation)];
     };

@@ -23,7 +23,7 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -
     match chore {
         Some(effects) => effects,
         None if volume.is_ending() => remove(facts, volume),
-        None if is_present && volume.record.operation.is_none() => {
+        None if is_present => {
             facts.nodes.keys().find_map(|node| rescue(facts, volume, node)).unwrap_or_else(|| remove(facts, volume))
         }
         None if disks::has_stranded_copy_at_home(facts, volume) => {
@@ -39,9 +39,7 @@ fn remove_remains(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
     let has_copy = |node: &str| {
         facts.held(&volume.name).any(|(it, held)| it == node && matches!(held.role, DataRole::Copy { .. }))
     };
-    let is_useless = |node: &&String| {
-        facts.has_reported(node) && !has_copy(node) && record.standby_node.is_none() && record.operation.is_none()
-    };
+    let is_useless = |node: &&String| facts.has_reported(node) && !has_copy(node) && record.standby_node.is_none();
     record.copies_on.iter().find(is_useless).map_or(Vec::new(), |node| remove_copies(volume, node))
 }
 

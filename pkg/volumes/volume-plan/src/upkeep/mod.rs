@@ -3,7 +3,6 @@
 mod automatic;
 mod chores;
 mod record;
-mod requests;
 mod standby;
 mod went_back;
 
@@ -33,12 +32,7 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
         if facts.operation(&key).is_none_or(|operation| operation.status.step.has_ended()) {
             return vec![Effect::change(volume, |volume| endings::release(facts, volume, None))];
         }
-        return requests::next(facts, volume);
-    }
-
-    let mut effects = requests::next(facts, volume);
-    if effects.iter().any(|effect| !matches!(effect, Effect::Wait(_))) {
-        return effects;
+        return Vec::new();
     }
 
     // After a restore, the kubelets mount nothing until the directory has the new cluster's stamp.
@@ -58,11 +52,11 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
     if verdict == DataVerdict::WentBack && !volume.is_ending() && volume.record.put_back.is_none() {
         let steps = went_back::next(facts, volume);
         if !steps.is_empty() {
-            return [effects, steps].concat();
+            return steps;
         }
     }
 
-    effects.extend(automatic::next(facts, volume, &verdict));
+    let mut effects = automatic::next(facts, volume, &verdict);
     if !effects.iter().any(|effect| matches!(effect, Effect::WriteOperation(_))) {
         effects.extend(chores::next(facts, volume, &verdict));
     }

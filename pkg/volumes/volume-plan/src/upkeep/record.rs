@@ -58,7 +58,7 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdic
     observe_old_directories(facts, volume, record);
 
     // The operation ended while the volume's Node did not exist. A volume with a grant still waits for its operation.
-    if volume.is_closed() && record.operation.is_none() && record.granted.is_none() {
+    if volume.is_closed() && record.granted.is_none() {
         release(facts, &mut observed, None);
     }
     hold_while_needed(facts, &mut observed);

@@ -60,11 +60,9 @@ impl VolumeCopyController {
         Ok(ClusterFacts { volumes, ..facts })
     }
 
-    /// The names of the volumes that share a pod, a standby copy or a request with this one.
+    /// The names of the volumes that share a pod or a standby copy with this one.
     pub(super) fn partners_of(&self, volume: &LocalVolume) -> Vec<String> {
-        let record = &volume.record;
-        let copied = record.standby.last.iter().flat_map(|copy| &copy.with);
-        let mut names: Vec<String> = copied.chain(record.operation.iter().flat_map(|it| &it.with)).cloned().collect();
+        let mut names: Vec<String> = volume.record.standby.last.iter().flat_map(|copy| &copy.with).cloned().collect();
         for pod in self.pods_by_claim.get(&volume.claim.to_string()) {
             let claims = pod.claims.iter().filter_map(|claim| self.claims.get(&pod.namespace, &claim.name));
             names.extend(claims.map(|claim| claim.volume.to_string()));

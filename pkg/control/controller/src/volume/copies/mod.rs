@@ -276,7 +276,7 @@ impl VolumeCopyController {
         }
 
         // One volume decides about the promotion or the move of all that share a pod.
-        if volume.standby_settings().is_some() || volume.record.follows_pod || volume.record.operation.is_some() {
+        if volume.standby_settings().is_some() || volume.record.follows_pod {
             for name in self.partners_of(volume) {
                 self.queues.upkeep.add(name.into());
             }

@@ -72,8 +72,7 @@ impl VolumeCopyController {
             None => self.add_reports(&mut facts, false).await?,
         }
         let own = self.operations.list_namespace(&upkeep::address(volume).namespace);
-        let is_relevant = |name: &str| name.ends_with(&volume.name) || volume.record.operation.is_some();
-        facts.operations.extend(own.iter().filter(|it| is_relevant(it.name())).map(|it| (**it).clone()));
+        facts.operations.extend(own.iter().filter(|it| it.name().ends_with(&volume.name)).map(|it| (**it).clone()));
 
         if upkeep::awaits_scheduler(&facts, volume) {
             self.add_misfits(&mut facts, &volume.claim, volume.claim.clone()).await?;

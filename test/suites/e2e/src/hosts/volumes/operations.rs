@@ -3,7 +3,6 @@
 use std::fs;
 
 use anyhow::ensure;
-use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
 use super::application::{Application, class};
@@ -28,7 +27,6 @@ const CASES: &[(&str, Case)] = &[
     ("a class fills a re-created claim", restore_on_create),
     ("a retained volume is bound again", retained_volume),
     ("a team restores only its own claim", team_restores),
-    ("a request of version 0.3.0 is served", old_request),
     ("copies and moves keep to suitable nodes", suitable_nodes),
     ("a person chooses one of two versions", two_versions),
     ("a copy takes over from a lost disk", lost_disk),
@@ -185,24 +183,6 @@ fn team_restores(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     other.expect("theirs")?;
     app.discard()?;
     other.discard()
-}
-
-fn old_request(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
-    let app = Application::start(hosts, "old", "local-path", &["data"])?;
-    app.write("kept")?;
-    let volume = app.volume_name()?;
-    let id = "20300131T140500Z-0001";
-
-    // The old command also drops the fields of the record that it does not know.
-    let request = json!({"id": id, "kind": "Move", "to": "server-1", "time": Timestamp::now(), "step": "Copying"});
-    k.run(&format!("annotate --overwrite pv {volume} 'coracle.io/copies={}'", json!({"operation": request})))?;
-    let read = format!(r"get pv {volume} -o 'jsonpath={{.metadata.annotations.coracle\.io/copies}}'");
-    let record: serde_json::Value = serde_json::from_str(&k.until(&read, |record| record.contains("outcome"))?)?;
-    ensure!(record["outcome"]["id"] == id && record["outcome"]["result"] == "Done", "{record}");
-
-    ensure!(app.row()?["node"] == "server-1", "the volume has stayed");
-    app.expect("kept")?;
-    app.discard()
 }
 
 fn suitable_nodes(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
