@@ -1,5 +1,5 @@
-//! A node without pods that only runs jobs on volumes. As a kubelet does, it starts the program's worker for each job
-//! and passes its messages on. All paths of volumes lie below one directory. Like version 0.3.0, it reports no inventory.
+//! A node without pods that only runs jobs on volumes, and reports their data. As a kubelet does, it starts the program's worker for each job
+//! and passes its messages on. All paths of volumes lie below one directory.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -12,8 +12,10 @@ use std::sync::Arc;
 use pki::{CertificateAuthority, Sans};
 use rustls::{ServerConnection, StreamOwned};
 use serde_json::{Value, json};
+use volume_api::inventory::{self, InventoryRequest, NodeInventory};
 use volume_api::job::{PATH, PROTOCOL};
 use volume_api::wire::JobMessage;
+use volume_copy::holdings;
 
 pub struct VolumeNode {
     port: u16,
@@ -68,6 +70,17 @@ fn below(root: &Path, path: &str) -> PathBuf {
 fn answer(server: &mut BufReader<impl Read + Write>, root: &Path) -> io::Result<()> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && server.read_line(&mut head)? > 0 {}
+    if head.starts_with(&format!("POST {} ", inventory::PATH)) {
+        // The reader takes nothing behind the end of the object.
+        let request = serde_json::Deserializer::from_reader(body_start(server, &head)?).into_iter().next();
+        let body = serde_json::to_string(&report(&request.ok_or(io::ErrorKind::UnexpectedEof)??, root)?)?;
+        write!(
+            server.get_mut(),
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )?;
+        return io::copy(server, &mut io::sink()).map(drop);
+    }
     if !head.starts_with(&format!("POST {PATH} ")) {
         let not_found = "HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 18\r\n\r\n404 page not found";
         server.get_mut().write_all(not_found.as_bytes())?;
@@ -88,6 +101,29 @@ fn answer(server: &mut BufReader<impl Read + Write>, root: &Path) -> io::Result<
     drop(socket);
     worker.wait()?;
     outcome
+}
+
+/// Skips the size of the first chunk, if the body has chunks. A request is short enough for one.
+fn body_start<'a, R: io::BufRead>(server: &'a mut R, head: &str) -> io::Result<&'a mut R> {
+    if head.to_lowercase().contains("transfer-encoding: chunked") {
+        server.skip_until(b'\n')?;
+    }
+    Ok(server)
+}
+
+/// The data of the requested volumes, under the paths that the server knows.
+fn report(request: &InventoryRequest, root: &Path) -> io::Result<NodeInventory> {
+    let mut held = Vec::new();
+    for location in &request.volumes {
+        let mut moved = location.clone();
+        moved.root = below(root, &location.root.to_string_lossy());
+        let _lock = holdings::lock_root(&moved.root)?;
+        for mut found in holdings::list(&moved.root, std::slice::from_ref(&moved), false)? {
+            found.held.location = location.clone();
+            held.push(found.held);
+        }
+    }
+    Ok(NodeInventory { cluster: None, held })
 }
 
 /// Puts the node's directory for volumes below `root`, wherever a job names it.

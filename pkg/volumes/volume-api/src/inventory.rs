@@ -20,7 +20,7 @@ pub fn announcement(cluster: &str, changes: u32, run: &str) -> String {
     format!("{cluster}/{changes:08x}/{run}")
 }
 
-/// Empty for a node of version 0.5.0.
+/// Empty until the kubelet has announced its run.
 pub fn run_of(node: &Node) -> &str {
     let announcement = node.metadata.annotations.as_ref().and_then(|all| all.get(CHANGED));
     announcement.and_then(|text| text.split('/').nth(2)).unwrap_or_default()
@@ -48,7 +48,7 @@ pub struct NodeInventory {
 pub struct HeldData {
     pub location: VolumeLocation,
     pub role: DataRole,
-    /// `None` for a directory of version 0.3.0, and for one that a person has put there.
+    /// `None` until the controller has stamped a directory that it has not made.
     pub stamp: Option<DataStamp>,
     pub is_empty: bool,
     /// When the directory of a hand-written volume was created.
@@ -73,14 +73,14 @@ pub struct RemovalRequest {
     pub held: HeldData,
 }
 
-/// The kubelet's answer when it has created a directory with the provisioner's stamp. Version 0.3.0 always answers `ok`.
+/// The kubelet's answer when it has created a directory with the provisioner's stamp.
 pub const STAMPED: &str = "stamped";
 /// Its answer when it keeps a directory that the provisioner wants to delete, because the data may be somebody else's.
 pub const KEPT: &str = "kept";
 
 #[derive(Debug, thiserror::Error)]
 pub enum InventoryError {
-    #[error("its version reports no volumes")]
+    #[error("its kubelet is not Coracle's, and reports no volumes")]
     Unsupported,
     #[error("it did not answer within {} s", PATIENCE.as_secs())]
     Timeout,

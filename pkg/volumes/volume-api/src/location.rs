@@ -11,7 +11,7 @@
 //!
 //! No namespace begins with an underscore, so no `pathPattern` leads to these names.
 //!
-//! A [`crate::hand_written`] volume has its directory outside of its root. Nodes of version 0.4.0 refuse such a location.
+//! A [`crate::hand_written`] volume has its directory outside of its root.
 
 use std::path::{Component, Path, PathBuf};
 

@@ -283,7 +283,7 @@ impl LocalVolume {
         self.affinity() == Some(&affinity_to_no_node())
     }
 
-    /// Whether this cluster has compared the volume with the disks. A node of version 0.3.0 offers nothing to compare.
+    /// Whether this cluster has compared the volume with the disks. One without a version has nothing to compare.
     pub fn is_confirmed_by(&self, cluster: &str) -> bool {
         self.record.version.as_ref().is_none_or(|version| version.cluster == cluster)
     }

@@ -1,6 +1,6 @@
 //! The observations on which a plan rests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use client::{Cached as _, ObjectKey};
 use failover::permit::PermitRecord;
@@ -33,8 +33,6 @@ pub struct ClusterFacts {
     pub backups: BackupListing,
     /// By claim.
     pub misfits: BTreeMap<ObjectKey, Misfits>,
-    /// The volumes without data on nodes of version 0.3.0, which tell only that.
-    pub blank: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -58,7 +56,7 @@ pub struct NodeFacts {
 pub enum NodeReport {
     #[default]
     Silent,
-    /// The node runs version 0.3.0, or another kubelet.
+    /// The node runs Kubernetes' own kubelet. Nothing waits for its report, and no operation may use it.
     Unsupported,
     Held(Vec<HeldData>),
 }
@@ -169,10 +167,6 @@ impl ClusterFacts {
 
     pub fn is_silent(&self, node: &str) -> bool {
         self.nodes.get(node).is_some_and(|node| node.report == NodeReport::Silent)
-    }
-
-    pub fn is_unsupported(&self, node: &str) -> bool {
-        self.nodes.get(node).is_some_and(|node| node.report == NodeReport::Unsupported)
     }
 
     /// A node that may still report after the controller's start.

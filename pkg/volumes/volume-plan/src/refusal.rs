@@ -47,8 +47,8 @@ pub enum Refusal {
     NodeLost(String),
     #[error("node {0} has not reported its volumes")]
     NodeSilent(String),
-    #[error("node {0} runs an earlier version, which cannot do this; upgrade it first")]
-    NodeTooOld(String),
+    #[error("node {0} runs another kubelet than Coracle's, which cannot copy volumes")]
+    OtherKubelet(String),
     #[error("node {1} does not suit {0}: {2}")]
     Misfit(ObjectKey, String, String),
     #[error("no ready node suits {0}")]

@@ -45,7 +45,9 @@ impl JobConnection {
             match upgraded.map_err(|error| JobError::Interrupted(format!("cannot reach node {node}: {error}")))? {
                 Ok(stream) => BufReader::new(TokioIo::new(stream)),
                 Err(StatusCode::NOT_FOUND) => {
-                    return Err(JobError::Failed(format!("node {node} cannot copy volumes; upgrade Coracle there")));
+                    return Err(JobError::Failed(format!(
+                        "node {node} runs another kubelet than Coracle's, which cannot copy volumes"
+                    )));
                 }
                 Err(status) => return Err(JobError::Interrupted(format!("node {node} answers {status}"))),
             };

@@ -149,7 +149,7 @@ fn reason_to_skip(facts: &ClusterFacts, claim: &ObjectKey, until: Option<Timesta
 
     let lacks_data = match facts.volume_of(claim) {
         Some(volume) if facts.is_ephemeral(volume) => false,
-        Some(volume) => disks::verdict(facts, volume) != DataVerdict::Present && !facts.is_unsupported(&volume.node),
+        Some(volume) => disks::verdict(facts, volume) != DataVerdict::Present,
         None => until.is_none() && facts.volumes.iter().any(|it| it.claim == *claim && !it.is_ending()),
     };
     let is_unreadable = facts.backups.unreadable.iter().any(|(name, _)| name.claim == *claim);

@@ -67,8 +67,8 @@ pub(crate) fn is_undone(volume: &LocalVolume, held: &HeldData) -> bool {
 pub(crate) fn newest_stamp<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<&'a DataStamp> {
     let own = directory_on(facts, volume, &volume.node);
     let recorded = volume.record.version.as_ref();
-    // Version 0.3.0 moves volumes without stamps, so those on other disks prove nothing.
-    if recorded.is_none() && (own.is_some_and(|own| own.stamp.is_none()) || facts.is_unsupported(&volume.node)) {
+    // A volume that was never stamped may have moved without a trace, so the stamps on other disks prove nothing.
+    if recorded.is_none() && own.is_some_and(|own| own.stamp.is_none()) {
         return None;
     }
 
@@ -119,7 +119,7 @@ pub fn verdict(facts: &ClusterFacts, volume: &LocalVolume) -> DataVerdict {
         rivals.extend(nodes.iter().filter(|node| facts.is_silent(node)).cloned());
     }
 
-    let may_have_it = facts.is_silent(&volume.node) || facts.is_unsupported(&volume.node);
+    let may_have_it = facts.nodes.contains_key(&volume.node) && !facts.has_reported(&volume.node);
     let epoch = volume.record.version.as_ref().map_or(volume.epoch(), |version| version.epoch);
     let has_left = volume.record.fault == Some(DataFault::Missing) || known.is_some_and(|it| it.epoch > epoch);
     match current[..] {
@@ -163,16 +163,12 @@ pub fn standby_copy<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Opt
     let is_apart = |node: &str| node != volume.node || !has_own;
     let stamped = facts.held(&volume.name).filter_map(|(node, held)| match held.role {
         DataRole::Copy { time } if is_apart(node) && known?.continues(version_of(held)?) => {
-            // A node of version 0.4.0 keeps no counter.
-            let last = volume.record.standby.last.as_ref().filter(|last| last.time == time);
-            let mut recency = Recency::of_held(held);
-            recency.counter = last.and_then(|last| last.counter).unwrap_or(recency.counter);
-            Some(StandbyCopy { node, time, recency })
+            Some(StandbyCopy { node, time, recency: Recency::of_held(held) })
         }
         _ => None,
     });
 
-    // A copy of version 0.3.0 has no stamp.
+    // The record also speaks for a copy without a stamp, which may be the only data left.
     let has_repository = |held: &HeldData| matches!(held.role, DataRole::Copy { .. }) && held.stamp.is_none();
     let recorded = volume.record.standby.last.as_ref().filter(|copy| match facts.has_reported(&copy.node) {
         true => facts.held(&volume.name).any(|(node, held)| node == copy.node && has_repository(held)),

@@ -230,9 +230,8 @@ fn check_again(
 fn has_data(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
     match disks::verdict(facts, volume) {
         DataVerdict::Missing => volume.record.put_back.is_some(),
-        DataVerdict::WentBack => false,
-        DataVerdict::Unknown if !facts.is_unsupported(&volume.node) => false,
-        DataVerdict::Unknown | DataVerdict::Present => !recovery::is_empty(facts, volume),
+        DataVerdict::WentBack | DataVerdict::Unknown => false,
+        DataVerdict::Present => !recovery::is_empty(facts, volume),
         DataVerdict::Elsewhere(_) | DataVerdict::Doubled(_) => true,
     }
 }

@@ -109,7 +109,7 @@ fn unchanged(facts: &ClusterFacts, volume: &LocalVolume) -> ClaimPlan {
     plan_for(facts, volume, DataSource::Unchanged, &volume.node)
 }
 
-/// The disks' verdict, once it is reliable. A node of version 0.3.0 is taken at the record's word.
+/// The disks' verdict, once it is reliable.
 fn settled_verdict(facts: &ClusterFacts, volume: &LocalVolume) -> Result<DataVerdict, Refusal> {
     if let Some(name) = volume.operation() {
         return Err(Refusal::Busy(volume.claim.clone(), name.to_owned()));
@@ -123,11 +123,7 @@ fn settled_verdict(facts: &ClusterFacts, volume: &LocalVolume) -> Result<DataVer
             return Err(Refusal::Unsettled(volume.claim.clone()));
         }
     }
-
-    Ok(match disks::verdict(facts, volume) {
-        DataVerdict::Unknown if facts.is_reachable(&volume.node) => DataVerdict::Present,
-        verdict => verdict,
-    })
+    Ok(disks::verdict(facts, volume))
 }
 
 fn move_group(facts: &ClusterFacts, volumes: &[&LocalVolume], spec: &OperationSpec) -> Result<Vec<ClaimPlan>, Refusal> {
@@ -240,7 +236,7 @@ pub(crate) fn stops_pods(plan: &ClaimPlan, from: &str) -> bool {
 pub(crate) fn replaces_data(facts: &ClusterFacts, plan: &ClaimPlan) -> bool {
     let Some(volume) = facts.volume(&plan.volume).filter(|volume| stops_pods(plan, &volume.node)) else { return false };
     let own = disks::directory_on(facts, volume, &volume.node);
-    facts.is_unsupported(&volume.node) || own.is_some_and(|own| !disks::is_outdated(facts, volume, &volume.node, own))
+    own.is_some_and(|own| !disks::is_outdated(facts, volume, &volume.node, own))
 }
 
 /// Fails if another user would lose the directory, or if the end of the volume's pods would be for good or cannot be

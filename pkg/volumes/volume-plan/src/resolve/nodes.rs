@@ -10,6 +10,7 @@ pub fn require_reachable(facts: &ClusterFacts, node: &str) -> Result<(), Refusal
         None => Err(Refusal::NoNode(node.to_owned())),
         Some(found) if found.is_lost => Err(Refusal::NodeLost(node.to_owned())),
         Some(_) if facts.is_silent(node) => Err(Refusal::NodeSilent(node.to_owned())),
+        Some(_) if !facts.has_reported(node) => Err(Refusal::OtherKubelet(node.to_owned())),
         Some(_) => Ok(()),
     }
 }
@@ -54,8 +55,9 @@ pub fn for_restore(
 
 /// The best node in place of `old`. The choice depends only on that name, so volumes that shared a node share one again.
 pub fn successor<'a>(facts: &'a ClusterFacts, claims: &[ObjectKey], old: &str) -> Result<&'a str, Refusal> {
-    let rank =
-        |node: &str| (facts.is_silent(node), require_fit(facts, claims, node).is_err(), facts.nodes[node].repels_pods);
+    let rank = |node: &str| {
+        (!facts.has_reported(node), require_fit(facts, claims, node).is_err(), facts.nodes[node].repels_pods)
+    };
     let is_possible = |node: &&str| *node != old && facts.is_reachable(node) && !is_forbidden(facts, claims, node);
     let mut nodes: Vec<&str> = facts.nodes.keys().map(String::as_str).filter(is_possible).collect();
     let best = nodes.iter().map(|node| rank(node)).min();

@@ -109,9 +109,6 @@ fn place(facts: &ClusterFacts, options: ClaimOptions<'_>, node: &str) -> Result<
         (DataSource::Unchanged, ..) if plan.node != node => plan.source = DataSource::Moved,
         (_, Some(best), _) => plan.source = best.source.clone(),
         (_, None, Some(copy)) => return Err(Refusal::NewerStandby(key, copy.node.to_owned())),
-        (DataSource::Empty, ..) if plan.has_work() && facts.is_unsupported(node) => {
-            return Err(Refusal::NodeTooOld(node.to_owned()));
-        }
         _ => {}
     }
     Ok(ClaimPlan { node: node.to_owned(), ..plan })
@@ -206,7 +203,7 @@ fn backup_for<'a>(
 }
 
 pub(crate) fn is_empty(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
-    facts.blank.contains(&volume.name) || disks::directory_on(facts, volume, &volume.node).is_some_and(|it| it.is_empty)
+    disks::directory_on(facts, volume, &volume.node).is_some_and(|it| it.is_empty)
 }
 
 /// The source for a volume that has its directory.

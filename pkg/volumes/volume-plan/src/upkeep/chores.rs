@@ -17,13 +17,11 @@ pub fn next(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -
         .or_else(|| stamp(facts, volume, verdict))
         .or_else(|| set_aside(facts, volume));
 
-    // While the volume's own directory is in doubt, a copy may be the only data left.
-    let is_present =
-        *verdict == DataVerdict::Present || *verdict == DataVerdict::Unknown && facts.is_unsupported(&volume.node);
     match chore {
         Some(effects) => effects,
         None if volume.is_ending() => remove(facts, volume),
-        None if is_present => {
+        // While the volume's own directory is in doubt, a copy may be the only data left.
+        None if *verdict == DataVerdict::Present => {
             facts.nodes.keys().find_map(|node| rescue(facts, volume, node)).unwrap_or_else(|| remove(facts, volume))
         }
         None if disks::has_stranded_copy_at_home(facts, volume) => {
@@ -49,7 +47,7 @@ fn remove_copies(volume: &LocalVolume, node: &str) -> Vec<Effect> {
 }
 
 fn answers(facts: &ClusterFacts, node: &str) -> bool {
-    facts.is_reachable(node) && !facts.is_silent(node)
+    facts.is_reachable(node) && facts.has_reported(node)
 }
 
 /// Finishes a rollback on the volume's node.
@@ -66,7 +64,6 @@ fn put_back(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -
     });
     let is_waiting = aside.is_some_and(|(node, held)| !disks::is_outdated(facts, volume, node, held));
     match verdict {
-        _ if facts.is_unsupported(&volume.node) => Some(vec![job, done]),
         // No report tells whose files a mount point has.
         _ if volume.is_hand_written() && aside.is_none() => Some(vec![job, done]),
         // The job changes no object, so nothing else would bring the next sync.

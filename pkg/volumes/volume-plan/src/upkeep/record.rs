@@ -21,7 +21,6 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdic
 
     match verdict {
         _ if volume.is_ending() => {}
-        DataVerdict::Unknown if facts.is_unsupported(&volume.node) => (record.version, record.fault) = (None, None),
         DataVerdict::Unknown => drop(record.fault.take_if(|fault| *fault != DataFault::Missing)),
         DataVerdict::Missing if record.put_back.is_some() || record.beginning == Beginning::AwaitsRestore => {}
         DataVerdict::Missing | DataVerdict::WentBack | DataVerdict::Elsewhere(_) => {

@@ -53,7 +53,7 @@ pub fn standby_node(facts: &ClusterFacts, volumes: &[LocalVolume], taken: &[Stri
     let failures = volumes.iter().filter_map(|volume| volume.record.standby.failure.as_ref()).map(|it| it.count).max();
     let is_awaited = |node: &String| is_present(node) && failures.unwrap_or(0) < FAILURES_BEFORE_CHANGE;
     let is_possible = |node: &&String| {
-        (facts.is_reachable(node) && !facts.is_silent(node) || is_awaited(node))
+        (facts.is_reachable(node) && facts.has_reported(node) || is_awaited(node))
             && !nodes::is_forbidden(facts, &claims, node)
     };
 

@@ -3,14 +3,13 @@
 use client::{Cached as _, ObjectKey};
 use volume_api::counter::CopyCounter;
 use volume_api::files::RepositoryName;
-use volume_api::job::Task;
 use volume_api::keys;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationStep, VolumeOperation};
 use volume_plan::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts, observe, operation, upkeep, versions};
 
 use super::VolumeCopyController;
-use super::jobs::{NodeJob, StepError};
+use super::jobs::StepError;
 use crate::pod::SlimPod;
 use crate::skeleton::Error;
 
@@ -99,15 +98,11 @@ impl VolumeCopyController {
 
         let copies_version = operation.status.claims.iter().any(|plan| plan.copied_from.is_some());
         self.add_reports(&mut facts, is_planning || copies_version).await?;
-        let restores = matches!(operation.spec.action, OperationAction::Restore | OperationAction::Recover);
         if step == OperationStep::Planning {
-            self.add_choices(&mut facts, operation, restores).await?;
+            self.add_choices(&mut facts, operation).await?;
         } else if is_planning && operation::lacks_objects(&facts, operation) {
             let claims = claims_of(&facts, operation);
             self.add_backups(&mut facts, &claims).await?;
-        }
-        if restores {
-            self.add_blank_volumes(&mut facts, operation).await?;
         }
         if operation::needs_storage_users(&facts, operation) {
             observe::read_storage_users(&self.context.client, &mut facts).await.map_err(Error::from)?;
@@ -116,12 +111,7 @@ impl VolumeCopyController {
     }
 
     /// The backups and the nodes from which a plan chooses.
-    async fn add_choices(
-        &self,
-        facts: &mut ClusterFacts,
-        operation: &VolumeOperation,
-        restores: bool,
-    ) -> Result<(), StepError> {
+    async fn add_choices(&self, facts: &mut ClusterFacts, operation: &VolumeOperation) -> Result<(), StepError> {
         let mut claims = claims_of(facts, operation);
         if let Some(id) = operation.spec.version() {
             // A version on a disk returns also while the bucket is out of reach.
@@ -134,7 +124,7 @@ impl VolumeCopyController {
                 let all: Vec<_> = others.chain(claims.iter().cloned()).collect();
                 self.add_backups(facts, &all).await?;
             }
-        } else if restores {
+        } else if matches!(operation.spec.action, OperationAction::Restore | OperationAction::Recover) {
             self.add_backups(facts, &claims).await?;
 
             // The backups name further claims of the same instants.
@@ -203,17 +193,6 @@ impl VolumeCopyController {
         let misfits =
             self.settings.placement.misfits(&target.namespace, &target.name, class.unwrap_or_default()).await?;
         facts.misfits.insert(named.map_or(target, |volume| volume.claim.clone()), misfits);
-        Ok(())
-    }
-
-    async fn add_blank_volumes(&self, facts: &mut ClusterFacts, operation: &VolumeOperation) -> Result<(), StepError> {
-        let new = operation.spec.new_claim.iter().map(|name| ObjectKey::new(operation.namespace(), name));
-        for claim in claims_of(facts, operation).into_iter().chain(new) {
-            let Some(volume) = facts.volume_of(&claim).filter(|it| facts.is_unsupported(&it.node)) else { continue };
-            if !self.run_job(NodeJob::plain(volume, &volume.node, Task::Inspect(volume.location()))).await?.found {
-                facts.blank.insert(volume.name.clone());
-            }
-        }
         Ok(())
     }
 }

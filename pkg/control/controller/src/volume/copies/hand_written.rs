@@ -55,7 +55,7 @@ impl VolumeCopyController {
         Ok(matches!(outcome, Err(BackupObstacle::NoDirectory | BackupObstacle::SharedDirectory)).then_some(RECHECK))
     }
 
-    /// A node of version 0.4.0 reports none, and so never gets a job for such a volume.
+    /// Asks the node whether the volume's path is a directory there.
     async fn with_directory(&self, mut volume: LocalVolume) -> Result<LocalVolume, BackupObstacle> {
         let others = self.volumes.list();
         if others.iter().filter_map(|it| self.cached(it.name())).any(|other| other.shares_directory_with(&volume)) {

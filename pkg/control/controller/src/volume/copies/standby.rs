@@ -146,8 +146,6 @@ impl VolumeCopyController {
         self.reachable(node)?;
         let mut facts = self.facts_of(volumes.to_vec()).await?;
         self.add_reports(&mut facts, false).await?;
-        // The record of a volume on a node of version 0.3.0 loses its version, so no later copy would renew a stamp.
-        let has_stamps = !facts.is_unsupported(node);
         let counter = Some(upkeep::next_counter(&facts, volumes));
         let target = self.standby_node(facts, volumes).await?;
         for volume in volumes {
@@ -170,7 +168,7 @@ impl VolumeCopyController {
         let outcome = self.run_job(NodeJob { volumes, node, task: Task::Save(save), files, reports: None }).await?;
         for (index, volume) in volumes.iter().enumerate() {
             let point = outcome.point(index).cloned();
-            let version = if has_stamps { volume.record.version.clone() } else { None };
+            let version = volume.record.version.clone();
             let unpack = UnpackTask {
                 location: volume.location(),
                 time: outcome.time,

@@ -113,11 +113,9 @@ pub fn object(
     let kind = annotation(&claim.metadata, "volumeType").or(annotation(&class.metadata, "defaultVolumeType"));
     let standby = class.parameters.as_ref().map(StandbySettings::annotation_for).transpose()?.flatten();
     let kind = kind.unwrap_or_else(|| "local".to_owned());
-    // A kubelet of version 0.3.0 would create the directory before the restore does.
-    let host_path_type = if restores_on_create(class)? { "Directory" } else { "DirectoryOrCreate" };
     let (field, source) = match kind.to_lowercase().as_str() {
         "local" => ("local", json!({ "path": path })),
-        "hostpath" => ("hostPath", json!({ "path": path, "type": host_path_type })),
+        "hostpath" => ("hostPath", json!({ "path": path, "type": "DirectoryOrCreate" })),
         _ => return Err(LocalVolumeError::UnknownType(kind)),
     };
     let node_name = node.metadata.name.as_deref().unwrap_or("");
