@@ -18,8 +18,6 @@ use crate::conditions::NodeConditionWriter;
 use crate::node::{LocalNode, peer_network};
 use crate::unreachable_peers;
 
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-
 /// The addresses of the cluster's DNS server, if this node runs it.
 fn own_dns_addresses(node: &LocalNode) -> Vec<IpAddr> {
     if node.is_disabled("dns") { Vec::new() } else { node.network.dns_addresses().iter().copied().collect() }
@@ -201,7 +199,7 @@ pub fn start_dns(
         is_replaced,
         addresses: node.network.dns_addresses().iter().copied().collect(),
         domain: node.network.cluster_domain.clone(),
-        resolv_conf: node.options.resolv_conf.clone().unwrap_or_else(|| RESOLV_CONF.into()),
+        resolv_conf: node.options.resolv_conf.clone().unwrap_or_else(|| component_base::resolv_conf::OF_MACHINE.into()),
     };
     let stop = shutdown.clone();
     data_plane::start(|| supervise_to_end("dns", shutdown, move || dns::run(config.clone(), stop.clone())));

@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use component_base::files;
 
 /// Has root's clusters, and the nodes of the driver `namespaces`.
 pub(crate) const SYSTEM_DIRECTORY: &str = "/var/lib/coracle-dev";
@@ -60,14 +61,14 @@ pub(crate) fn kubeconfig() -> anyhow::Result<PathBuf> {
     let listed = listed.iter().filter(|file| !file.as_os_str().is_empty());
     let file = match listed.clone().find(|file| file.exists()).or(listed.clone().next_back()) {
         Some(file) => file.clone(),
-        None => sudo_home().or_else(|| variable("HOME")).context("HOME is not set")?.join(".kube/config"),
+        None => sudo_home()?.or_else(|| variable("HOME")).context("HOME is not set")?.join(".kube/config"),
     };
     Ok(std::path::absolute(file)?)
 }
 
-pub(crate) fn sudo_home() -> Option<PathBuf> {
-    let user = sudo_user()?.0.to_string();
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let entry = users.lines().find(|line| line.split(':').nth(2) == Some(&user));
-    variable("SUDO_HOME").or_else(|| Some(entry?.split(':').nth(5)?.into()))
+pub(crate) fn sudo_home() -> std::io::Result<Option<PathBuf>> {
+    let Some((user, _)) = sudo_user() else { return Ok(None) };
+    let users = files::read_text("/etc/passwd")?.unwrap_or_default();
+    let entry = users.lines().find(|line| line.split(':').nth(2) == Some(&user.to_string()));
+    Ok(variable("SUDO_HOME").or_else(|| Some(entry?.split(':').nth(5)?.into())))
 }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
 
+use component_base::files;
+use component_base::resolv_conf::{OF_MACHINE, ResolvConf};
 use serde::{Deserialize, Serialize};
 
 /// The manifests of projects use the names of the other tools.
@@ -25,20 +28,17 @@ pub(crate) struct HostSettings {
 
 impl HostSettings {
     /// A variable that is not set keeps its earlier value, because sudo drops them all. An empty one removes it.
-    pub fn present(earlier: &Self) -> Self {
+    pub fn present(earlier: &Self) -> std::io::Result<Self> {
         let variable = |name: &str| {
             let given = std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).ok();
             let value = given.or_else(|| earlier.proxies.get(name).cloned())?;
             (!value.is_empty()).then(|| (name.to_owned(), value))
         };
-        let file = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-        let line =
-            file.lines().rev().find_map(|line| line.strip_prefix("search").or_else(|| line.strip_prefix("domain")));
-        let domains = line.unwrap_or_default().split_whitespace().take_while(|word| !word.starts_with(['#', ';']));
-        Self {
+        let file = Path::new(OF_MACHINE);
+        Ok(Self {
             proxies: PROXY_VARIABLES.into_iter().filter_map(variable).collect(),
-            search_domains: domains.filter(|domain| *domain != ".").map(str::to_owned).collect(),
-        }
+            search_domains: files::optional(file, ResolvConf::read(file))?.unwrap_or_default().searches,
+        })
     }
 
     fn urls(&self) -> impl Iterator<Item = (&String, &String)> {

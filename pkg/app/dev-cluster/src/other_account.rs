@@ -20,7 +20,8 @@ fn sudo_user() -> Option<u32> {
 
 pub fn cluster_names() -> Vec<String> {
     if caller::is_root() {
-        let home = sudo_user().and_then(|_| caller::sudo_home());
+        // The names only improve a message.
+        let home = caller::sudo_home().unwrap_or_default();
         return home.map(|home| DevCluster::names_in(&home.join(".local/state/coracle-dev"))).unwrap_or_default();
     }
 

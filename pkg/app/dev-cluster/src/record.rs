@@ -132,7 +132,7 @@ impl DevCluster {
             registry_port: 0,
             earlier_registry_ports: BTreeSet::new(),
             token: pki::random_secret()?,
-            host: HostSettings::present(&HostSettings::default()),
+            host: HostSettings::present(&HostSettings::default())?,
             kubeconfig: caller::kubeconfig()?,
             earlier_contexts: Vec::new(),
             other_kubeconfigs: BTreeMap::new(),
@@ -322,7 +322,8 @@ impl DevCluster {
 
     pub(crate) fn log_tail(&self, process: &str) -> String {
         const LINES: usize = 8;
-        let text = fs::read_to_string(self.log_path(process)).unwrap_or_default();
+        let text = component_base::files::read_text(self.log_path(process))
+            .map_or_else(|error| error.to_string(), Option::unwrap_or_default);
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(LINES)..].join("\n")
     }

@@ -3,7 +3,7 @@
 
 use std::fs::{self, DirEntry};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::lasting::ProblemKind;
 
@@ -50,6 +50,12 @@ pub fn entries(directory: impl AsRef<Path>) -> io::Result<Vec<DirEntry>> {
     Ok(optional(directory.as_ref(), listed)?.unwrap_or_default())
 }
 
+/// Like [`entries`], but without regular files. It does not touch the entries, which may be mounts that hang.
+pub fn subdirectories(directory: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
+    let others = entries(directory)?.into_iter().filter(|entry| !entry.file_type().is_ok_and(|kind| kind.is_file()));
+    Ok(others.map(|entry| entry.path()).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,6 +70,7 @@ mod tests {
         fs::write(&file, b"# B\xfcro\n::1 localhost\n").unwrap();
         assert_eq!(read_text(&file).unwrap().unwrap(), "# B\u{fffd}ro\n::1 localhost\n");
         assert_eq!(entries(&directory).unwrap()[0].path(), file);
+        assert!(subdirectories(&directory).unwrap().is_empty());
 
         assert_eq!(entries(&file).unwrap_err().kind(), io::ErrorKind::NotADirectory);
         let error = read(&directory).unwrap_err().to_string();

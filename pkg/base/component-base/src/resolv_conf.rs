@@ -16,9 +16,14 @@ pub struct ResolvConf {
 }
 
 impl ResolvConf {
-    /// `None` if the file is missing.
-    pub fn read(path: impl AsRef<Path>) -> io::Result<Option<Self>> {
-        Ok(crate::files::read_text(path)?.map(|text| Self::parse(&text)))
+    /// The file has no encoding, so a byte that is not UTF-8 spoils only its own word.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        Ok(Self::parse(&String::from_utf8_lossy(&std::fs::read(path)?)))
+    }
+
+    /// For a component that goes on without the file. One that cannot be read is a problem in the status.
+    pub fn read_or_problem(path: impl AsRef<Path>) -> Option<Self> {
+        crate::files::or_problem(path.as_ref(), Self::read(path.as_ref()))
     }
 
     pub fn parse(text: &str) -> Self {
@@ -60,7 +65,7 @@ mod tests {
                      search a.example. . b.example ; B\xfcro\noptions novel ndots:1\noptions ndots:2\n";
         std::fs::write(&file, text).unwrap();
 
-        let read = ResolvConf::read(&file).unwrap().unwrap();
+        let read = ResolvConf::read(file.path()).unwrap();
         assert_eq!(read.servers, ["192.0.2.1", "fe80::1%br-lan"]);
         assert_eq!(read.searches, ["a.example", "b.example"]);
         assert_eq!(read.options, ["novel", "ndots:2"]);

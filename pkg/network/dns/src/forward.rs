@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use component_base::resolv_conf::ResolvConf;
 use component_base::task;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -207,8 +208,8 @@ fn is_failure(outcome: &Outcome) -> bool {
 }
 
 fn read_resolvers(path: &Path, own: &[IpAddr]) -> Vec<SocketAddr> {
-    let text = std::fs::read_to_string(path).unwrap_or_default();
-    let resolvers = parse_resolvers(&text, own, index_of);
+    let servers = ResolvConf::read_or_problem(path).unwrap_or_default().servers;
+    let resolvers = parse_resolvers(&servers, own, index_of);
     if resolvers.is_empty() && client::should_log("no resolver") {
         tracing::warn!(file = %path.display(), "no resolver configured; pods can resolve only names of the cluster");
     }
@@ -221,13 +222,8 @@ fn index_of(interface: &str) -> Option<u32> {
     text.trim().parse().ok()
 }
 
-fn parse_resolvers(text: &str, own: &[IpAddr], index_of: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddr> {
-    let named = text.lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        if words.next() != Some("nameserver") {
-            return None;
-        }
-        let address = words.next()?;
+fn parse_resolvers(servers: &[String], own: &[IpAddr], index_of: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddr> {
+    let named = servers.iter().filter_map(|address| {
         match address.split_once('%') {
             // Routers announce themselves with an address that is valid on one link only.
             Some((address, interface)) => {
@@ -284,7 +280,15 @@ mod tests {
                     nameserver nonsense\nnameserver fe80::2%gone\nnameserver 192.0.2.2\nnameserver 192.0.2.3\n";
         let own = ["10.43.0.10".parse().unwrap()];
         let index_of = |interface: &str| (interface == "eth0").then_some(7);
-        let resolvers: Vec<_> = parse_resolvers(text, &own, index_of).iter().map(ToString::to_string).collect();
+        let servers = ResolvConf::parse(text).servers;
+        let resolvers: Vec<_> = parse_resolvers(&servers, &own, index_of).iter().map(ToString::to_string).collect();
         assert_eq!(resolvers, ["192.0.2.1:53", "[fe80::1%7]:53", "192.0.2.2:53"], "never ourselves");
+    }
+
+    #[test]
+    fn a_comment_in_latin_1_costs_no_resolver() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, b"nameserver 192.0.2.1\n# B\xfcro\n").unwrap();
+        assert_eq!(read_resolvers(file.path(), &[]), [SocketAddr::from(([192, 0, 2, 1], PORT))]);
     }
 }

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use component_base::durable;
+use component_base::{durable, files};
 use k8s_openapi::api::core::v1::Pod;
 use pki::SecretKeys;
 use serde::Serialize;
@@ -118,7 +118,8 @@ impl Checkpoint {
 
     /// The saved pods, for another process than the kubelet's.
     pub fn pods_in(directory: &Path) -> Vec<Pod> {
-        let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|e| e.path());
+        let files =
+            files::or_problem(directory, fs::read_dir(directory)).into_iter().flatten().flatten().map(|e| e.path());
         files.filter(|p| p.extension().is_some_and(|e| e == "json")).filter_map(|path| read(&path)).collect()
     }
 
@@ -233,10 +234,18 @@ fn write_unsynced<T: Serialize>(path: &Path, value: &T, unsynced: &UnsyncedPaths
     Ok(())
 }
 
-/// `None` if the file is missing or unreadable; the latter is logged.
+/// Like [`try_read`], but a file that cannot be read gives `None` too, and is a problem in the status.
 pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    let text = fs::read(path).ok()?;
-    let text = std::str::from_utf8(&text).map_err(serde::de::Error::custom);
+    parse(path, &files::or_problem(path, fs::read(path))?)
+}
+
+/// `None` if the file is missing, or damaged as after a power cut; the latter is logged.
+pub fn try_read<T: DeserializeOwned>(path: &Path) -> std::io::Result<Option<T>> {
+    Ok(files::read(path)?.and_then(|text| parse(path, &text)))
+}
+
+fn parse<T: DeserializeOwned>(path: &Path, text: &[u8]) -> Option<T> {
+    let text = std::str::from_utf8(text).map_err(serde::de::Error::custom);
     let parsed = text.and_then(json::from_str);
     parsed.map_err(|error| tracing::warn!(path = %path.display(), %error, "skipping unreadable checkpoint")).ok()
 }

@@ -1,11 +1,11 @@
 //! Generates the resolv.conf and hosts files of pods. Follows `k8s.io/kubernetes/pkg/kubelet/network/dns`.
 
+use component_base::resolv_conf::ResolvConf;
 use cri::v1;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 
 use crate::config::Config;
-use crate::resolv_conf::ResolvConf;
 
 /// The limits of the C library's resolver.
 const SERVERS_MAX: usize = 3;
@@ -121,12 +121,6 @@ mod tests {
         assert_eq!((own.servers, own.options), (vec!["1.1.1.1".into()], vec!["ndots:2".into(), "edns0".into()]));
         let merged = dns(json!({"dnsConfig": {"options": [{"name": "ndots", "value": "1"}]}}));
         assert_eq!(merged.options, ["ndots:1"]);
-    }
-
-    #[test]
-    fn search_domains_have_no_root() {
-        assert!(ResolvConf::parse("search .\n").searches.is_empty());
-        assert_eq!(ResolvConf::parse("search a.example. . b.example\n").searches, ["a.example", "b.example"]);
     }
 
     #[test]

@@ -6,11 +6,12 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
+use std::path::Path;
 
-use component_base::programs;
+use component_base::{files, programs};
 
 use cri::v1;
-use kubelet_base::checkpoint::{read, write_changed};
+use kubelet_base::checkpoint::{try_read, write_changed};
 use kubelet_volumes::volumes::Directories;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -75,7 +76,7 @@ pub enum UserNamespaceError {
     #[error("create user namespace: could not find an empty slot to allocate a user namespace")]
     Exhausted,
     #[error("create user namespace: {0}")]
-    Write(#[source] std::io::Error),
+    File(#[from] std::io::Error),
     #[error("getsubids: {0}")]
     Getsubids(String),
     #[error("the IDs of the user kubelet are not one list of whole ranges of {LENGTH}: {users:?}, {groups:?}")]
@@ -103,12 +104,13 @@ impl UserNamespaces {
     /// Returns the IDs of the pod with this uid: its existing range, or a free one. The pod's directory must exist.
     pub fn of_pod(&self, uid: &str) -> Result<v1::UserNamespace, UserNamespaceError> {
         let mut ranges = self.ranges.lock();
-        if let Some(own) = self.read(uid).filter(|own| own.range().is_some()) {
+        if let Some(own) = read_record(&self.directories.pod(uid))?.filter(|own| own.range().is_some()) {
             return Ok(own.for_runtime());
         }
-        let pods = std::fs::read_dir(self.directories.all_pods()).into_iter().flatten().flatten();
-        let taken: HashSet<u32> =
-            pods.filter_map(|directory| self.read(&directory.file_name().to_string_lossy())?.range()).collect();
+        let mut taken = HashSet::new();
+        for pod in files::subdirectories(self.directories.all_pods())? {
+            taken.extend(read_record(&pod)?.and_then(|record| record.range()));
+        }
         let all = match ranges.take() {
             Some(known) => known,
             None => ranges_for_pods()?,
@@ -116,20 +118,22 @@ impl UserNamespaces {
         let free = ranges.insert(all).clone().find(|range| !taken.contains(range));
         let free = free.ok_or(UserNamespaceError::Exhausted)?;
         let mappings = UserNamespaceRecord::of_range(free);
-        let written = write_changed(&self.directories.pod(uid).join(FILE), &mappings);
-        written.map_err(UserNamespaceError::Write)?;
+        write_changed(&self.directories.pod(uid).join(FILE), &mappings)?;
         Ok(mappings.for_runtime())
     }
+}
 
-    fn read(&self, uid: &str) -> Option<UserNamespaceRecord> {
-        read(&self.directories.pod(uid).join(FILE))
-    }
+fn read_record(pod_directory: &Path) -> std::io::Result<Option<UserNamespaceRecord>> {
+    try_read(&pod_directory.join(FILE))
+}
+
+fn has_kubelet_user(passwd: &Path) -> std::io::Result<bool> {
+    Ok(files::read_text(passwd)?.unwrap_or_default().lines().any(|line| line.starts_with("kubelet:")))
 }
 
 /// All ranges, or like in upstream those of the user `kubelet` if the administrator has assigned subordinate IDs to it.
 fn ranges_for_pods() -> Result<Range<u32>, UserNamespaceError> {
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    if !users.lines().any(|line| line.starts_with("kubelet:")) {
+    if !has_kubelet_user("/etc/passwd".as_ref())? {
         return Ok(RANGES);
     }
     let ask = |arguments: &[&str]| match programs::command("getsubids").args(arguments).output() {
@@ -246,5 +250,15 @@ mod tests {
                 format!("can't set `spec.hostUsers: false`, {who} does not support user namespaces: {why}")
             );
         }
+    }
+
+    #[test]
+    fn a_name_in_latin_1_hides_no_other_user() {
+        let directory = tempfile::tempdir().unwrap();
+        let passwd = directory.path().join("passwd");
+        assert!(!has_kubelet_user(&passwd).unwrap());
+        std::fs::write(&passwd, b"j:x:1000:1000:J\xfcrgen:/home/j:/bin/sh\nkubelet:x:999:999::/:/bin/false\n").unwrap();
+        assert!(has_kubelet_user(&passwd).unwrap());
+        assert!(has_kubelet_user(directory.path()).is_err());
     }
 }

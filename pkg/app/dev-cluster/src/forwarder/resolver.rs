@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use component_base::files;
 use component_helpers::services::{EndpointSlice, Service};
 use dns::custom::CustomRules;
 use dns::forward::Forwarder;
@@ -19,13 +20,16 @@ pub(super) const HOSTS_FILE: &str = "/etc/hosts";
 
 pub(super) fn for_nodes() -> anyhow::Result<Server<NoCluster>> {
     let zone = Zone::new("coracle.invalid", &[]).context("not a domain")?;
-    Ok(Server::new(zone, NoCluster, Forwarder::new("/etc/resolv.conf".into(), Vec::new())))
+    Ok(Server::new(zone, NoCluster, Forwarder::new(component_base::resolv_conf::OF_MACHINE.into(), Vec::new())))
 }
 
 pub(super) fn refresh(server: &Server<NoCluster>, cluster: &DevCluster) {
-    let file = std::fs::read(HOSTS_FILE).unwrap_or_default();
+    let file = match files::read_text(HOSTS_FILE) {
+        Ok(text) => text.unwrap_or_default(),
+        Err(error) => return tracing::warn!(%error, "keeping the names that the nodes know"),
+    };
     let mut block = "hosts {\n".to_owned();
-    for (name, addresses) in known_hosts(cluster, &String::from_utf8_lossy(&file)) {
+    for (name, addresses) in known_hosts(cluster, &file) {
         block.extend(addresses.iter().map(|address| format!("{address} {name}\n")));
     }
     server.customize(CustomRules::read(&BTreeMap::from([("host.override".to_owned(), block + "fallthrough\n}")])).0);

@@ -31,7 +31,7 @@ pub fn update<'a>(
         let mut wanted = present.clone();
         wanted.description = request.description.clone();
         wanted.description.image.clone_from(&present.description.image);
-        wanted.host = HostSettings::present(&present.host);
+        wanted.host = HostSettings::present(&present.host)?;
         let held = held_ports(&present).await;
         host_ports::settle(&mut wanted, &held, request.expected_registry_port)?;
 

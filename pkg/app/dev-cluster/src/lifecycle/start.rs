@@ -32,7 +32,7 @@ pub(super) async fn bring_up(
     progress: Progress<'_>,
 ) -> anyhow::Result<ClusterReadiness> {
     // Version 0.3.0 noted no owner.
-    if is_new || caller::sudo_home().is_some_and(|home| cluster.kubeconfig.starts_with(home)) {
+    if is_new || caller::sudo_home()?.is_some_and(|home| cluster.kubeconfig.starts_with(home)) {
         other_account::announce(&cluster.name)?;
     }
 

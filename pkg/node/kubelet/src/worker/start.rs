@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventType::{Normal, Warning};
-use component_base::task;
+use component_base::{files, task};
 use cri::v1;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
@@ -349,8 +349,8 @@ impl ContainerStarter<'_> {
         }
         let config = &self.kubelet.config;
         let (hostname, domain) = crate::runtime::sandbox::hostname_and_domain(self.pod, &config.cluster_domain);
-        let node_hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-        let text = dns::hosts_file(self.pod, self.pod_ips, &hostname, &domain, &node_hosts);
+        let node_hosts = if self.pod.host_network() { files::read_text("/etc/hosts")? } else { None };
+        let text = dns::hosts_file(self.pod, self.pod_ips, &hostname, &domain, &node_hosts.unwrap_or_default());
         let path = self.kubelet.directories().hosts_file(self.pod.uid());
         if std::fs::read_to_string(&path).ok().as_deref() != Some(text.as_str()) {
             std::fs::write(&path, text)?;
