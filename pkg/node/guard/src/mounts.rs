@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use component_base::files;
 use component_base::mountinfo::{self, Mount, mounts};
 use serde::{Deserialize, Serialize};
 
@@ -109,10 +110,10 @@ impl FileSystems {
     }
 }
 
-/// Whether the directory with one directory for each kind of volume still has a block device.
+/// Whether the directory with one directory for each kind of volume still has a block device. In doubt, it has.
 pub fn has_devices(devices: &Path) -> bool {
-    let entries = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries(devices).any(|kind| entries(&kind.path()).next().is_some())
+    let is_empty = |kind| files::entries(kind).is_ok_and(|devices| devices.is_empty());
+    !files::subdirectories(devices).is_ok_and(|kinds| kinds.into_iter().all(is_empty))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::EventType::Warning;
 use component_base::cleanup::{Unmount, remove_tree, unmount_below};
-use component_base::task;
+use component_base::{files, task};
 use cri::v1;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -252,7 +252,7 @@ impl PodVolumes {
         }
         let _idle = self.threads.idle().await;
         remove(plugins.directories.sub_paths(uid)).await?;
-        for (plugin, reconstructed) in on_disk(plugins, uid) {
+        for (plugin, reconstructed) in on_disk(plugins, uid).map_err(io_error("listing the volumes"))? {
             if part != TearDownScope::Shared || plugin.backing().is_shared() {
                 plugin.tear_down(&reconstructed).await?;
                 remove(reconstructed.directory).await?;
@@ -298,26 +298,23 @@ async fn remove(directory: PathBuf) -> Result<(), VolumeError> {
 }
 
 /// The pod's volumes that have directories on disk, with their plugins.
-fn on_disk<'a>(plugins: &'a Plugins, uid: &'a str) -> Vec<(&'a dyn VolumePlugin, ReconstructedVolume<'a>)> {
-    let entries = |directory: &Path| {
-        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-        entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
-    };
+fn on_disk<'a>(
+    plugins: &'a Plugins,
+    uid: &'a str,
+) -> std::io::Result<Vec<(&'a dyn VolumePlugin, ReconstructedVolume<'a>)>> {
     let mut found = Vec::new();
     for (all, is_device) in [(plugins.directories.volumes(uid), false), (plugins.directories.devices(uid), true)] {
-        for (name, directory) in entries(&all) {
-            if let Some(plugin) = name.strip_prefix("kubernetes.io~").and_then(|name| plugins.named(name)) {
-                let reconstructed = entries(&directory).map(|(name, directory)| ReconstructedVolume {
-                    uid,
-                    name,
-                    directory,
-                    is_device,
-                });
-                found.extend(reconstructed.map(|reconstructed| (plugin, reconstructed)));
+        for kind in files::entries(&all)? {
+            let name = kind.file_name();
+            let plugin = name.to_str().and_then(|name| plugins.named(name.strip_prefix("kubernetes.io~")?));
+            let Some(plugin) = plugin else { continue };
+            for volume in files::entries(kind.path())? {
+                let name = volume.file_name().to_string_lossy().into_owned();
+                found.push((plugin, ReconstructedVolume { uid, name, directory: volume.path(), is_device }));
             }
         }
     }
-    found
+    Ok(found)
 }
 
 async fn set_up(

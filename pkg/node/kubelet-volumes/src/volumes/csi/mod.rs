@@ -17,6 +17,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use client::WatchScope;
 use client::informer::Informer;
+use component_base::files;
 use csi::v1;
 use csi::v1::volume_usage::Unit;
 use jiff::Timestamp;
@@ -124,7 +125,8 @@ impl VolumePlugin for CsiPlugin {
             reconstructed.directory.clone()
         };
         // Only the pod's own record is left.
-        let Some(data) = CsiVolumeRecord::load(&data_directory) else { return forget(reconstructed) };
+        let record = CsiVolumeRecord::try_load(&data_directory).map_err(io_error("releasing the volume"))?;
+        let Some(data) = record else { return forget(reconstructed) };
         let _turn = self.turns.of(&csi::in_use(&data.driver_name, &data.volume_handle)).await;
         let driver = self.drivers.get(&data.driver_name)?;
         let target =
@@ -132,7 +134,9 @@ impl VolumePlugin for CsiPlugin {
         let request =
             v1::NodeUnpublishVolumeRequest { volume_id: data.volume_handle.clone(), target_path: driver.path(&target) };
         driver.node.unpublish(request).await?;
-        if data.volume_lifecycle_mode != "Ephemeral" && !self.is_used(reconstructed, &data) {
+        if data.volume_lifecycle_mode != "Ephemeral"
+            && !self.is_used(reconstructed, &data).map_err(io_error("looking for other users of the volume"))?
+        {
             let staged = if reconstructed.is_device {
                 self.places.staged_device(&reconstructed.name)
             } else {
@@ -189,9 +193,10 @@ impl VolumePlugin for CsiPlugin {
         let Ok(driver) = self.drivers.get(name) else { return };
         for (directory, data) in self.places.staged_by(name) {
             let _turn = self.turns.of(&csi::in_use(&data.driver_name, &data.volume_handle)).await;
-            let mut used = published(self.directories.all_pods(), None).into_values();
+            // In doubt, a pod uses it.
+            let is_used = data.is_published(self.directories.all_pods(), &directory).unwrap_or(true);
             // The last pod may have released the volume while this waited for its turn.
-            if CsiVolumeRecord::load(&directory).is_none() || used.any(|other| other.is_same_volume(&data)) {
+            if CsiVolumeRecord::load(&directory).is_none() || is_used {
                 continue;
             }
             if let Err(error) = unstage(&driver, &data, &directory, false).await {
@@ -238,17 +243,14 @@ impl CsiPlugin {
     }
 
     /// Whether another pod on the node uses the volume.
-    fn is_used(&self, reconstructed: &ReconstructedVolume<'_>, data: &CsiVolumeRecord) -> bool {
+    fn is_used(&self, reconstructed: &ReconstructedVolume<'_>, data: &CsiVolumeRecord) -> std::io::Result<bool> {
         if !reconstructed.is_device {
-            let all = published(self.directories.all_pods(), None);
-            return all
-                .iter()
-                .any(|(directory, other)| *directory != reconstructed.directory && other.is_same_volume(data));
+            return data.is_published(self.directories.all_pods(), &reconstructed.directory);
         }
-        let pods = std::fs::read_dir(self.directories.all_pods()).into_iter().flatten().flatten();
-        let links =
+        let pods = files::entries(self.directories.all_pods())?.into_iter();
+        let mut links =
             pods.map(|pod| self.directories.device(&pod.file_name().to_string_lossy(), "csi", &reconstructed.name));
-        links.into_iter().any(|link| link != reconstructed.directory && link.is_symlink())
+        Ok(links.any(|link| link != reconstructed.directory && link.is_symlink()))
     }
 }
 

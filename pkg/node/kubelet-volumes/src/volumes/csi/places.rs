@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use kubelet_base::checkpoint::{read, write_changed};
+use component_base::files;
+use kubelet_base::checkpoint::{read, try_read, write_changed};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::volumes::gone_is_fine;
 
 const DATA: &str = "vol_data.json";
+const PUBLISHED: &str = "volumes/kubernetes.io~csi";
 
 /// The record of a volume, with everything that is needed to release it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +36,23 @@ pub struct CsiVolumeRecord {
 impl CsiVolumeRecord {
     pub fn load(directory: &Path) -> Option<Self> {
         read(&directory.join(DATA))
+    }
+
+    /// For decisions that must not take an unreadable record for a missing one.
+    pub fn try_load(directory: &Path) -> std::io::Result<Option<Self>> {
+        try_read(&directory.join(DATA))
+    }
+
+    /// Whether a pod has this volume published in another directory than `except`.
+    pub fn is_published(&self, all_pods: &Path, except: &Path) -> std::io::Result<bool> {
+        for pod in files::subdirectories(all_pods)? {
+            for directory in files::subdirectories(pod.join(PUBLISHED))? {
+                if directory != except && Self::try_load(&directory)?.is_some_and(|other| other.is_same_volume(self)) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     pub fn save(&self, directory: &Path) -> std::io::Result<()> {
@@ -106,7 +125,7 @@ pub fn ephemeral_handle(uid: &str, volume: &str) -> String {
 pub fn published(all_pods: &Path, volume: Option<&str>) -> BTreeMap<PathBuf, CsiVolumeRecord> {
     let entries =
         |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    let volumes = entries(all_pods.to_owned()).flat_map(|pod| entries(pod.join("volumes/kubernetes.io~csi")));
+    let volumes = entries(all_pods.to_owned()).flat_map(|pod| entries(pod.join(PUBLISHED)));
     let named =
         volumes.filter(|directory| volume.is_none_or(|name| directory.file_name().is_some_and(|found| found == name)));
     named.filter_map(|directory| Some((directory.clone(), CsiVolumeRecord::load(&directory)?))).collect()
@@ -146,6 +165,11 @@ mod tests {
         assert_eq!(text, expected);
         let pods = root.path().join("pods");
         assert_eq!(published(&pods, Some("pv")), BTreeMap::from([(directory.clone(), data)]));
+        let data = CsiVolumeRecord::try_load(&directory).expect("readable").expect("a record");
+        assert!(data.is_published(&pods, &pods).expect("readable"));
+        assert!(!data.is_published(&pods, &directory).expect("readable"));
+        std::fs::create_dir_all(directory.with_file_name("unreadable").join(DATA)).expect("a directory");
+        assert!(data.is_published(&pods, &directory).is_err());
         assert!(published(&pods, Some("other")).is_empty() && published(&pods, None).len() == 1);
         CsiVolumeRecord::remove(&directory).expect("removed");
         CsiVolumeRecord::remove(&directory).expect("gone already");

@@ -15,8 +15,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use component_base::cleanup::{Unmount, unmount_below};
+use component_base::files;
 use component_base::task::spawn_blocking;
-use kubelet_base::checkpoint::{read, write_changed};
+use kubelet_base::checkpoint::{try_read, write_changed};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::turns::{KeyedMutex, Turn};
 use serde::Serialize;
@@ -122,7 +123,7 @@ impl<D: Disk> DiskPlugin<D> {
     /// Releases the disk for one pod, and detaches it if no other pod uses it.
     pub async fn let_go(&self, reconstructed: &ReconstructedVolume<'_>) -> Result<(), VolumeError> {
         let record = self.record(reconstructed.uid, &reconstructed.name);
-        let Some(disk) = read::<D>(&record) else { return Ok(()) };
+        let Some(disk) = try_read::<D>(&record).map_err(io_error("releasing the disk"))? else { return Ok(()) };
         let _turn = self.turns.of(&disk.turn()).await;
         let directory = reconstructed.directory.clone();
         let is_device = reconstructed.is_device;
@@ -134,7 +135,7 @@ impl<D: Disk> DiskPlugin<D> {
             }
         })
         .await?;
-        let others = self.others(&record);
+        let others = self.others(&record).map_err(io_error("looking for other users of the disk"))?;
         if !others.iter().any(|other| other.place() == disk.place()) {
             let staged = self.directories.plugin(D::TYPE).join(disk.place());
             blocking("unmounting the disk", move || unstage(&staged)).await?;
@@ -147,11 +148,14 @@ impl<D: Disk> DiskPlugin<D> {
     }
 
     /// The disks in all records except this one.
-    fn others(&self, record: &Path) -> Vec<D> {
-        let entries =
-            |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-        let all = entries(self.directories.plugin(D::TYPE).join("pods")).flat_map(entries);
-        all.filter(|path| path != record).filter_map(|path| read(&path)).collect()
+    fn others(&self, record: &Path) -> io::Result<Vec<D>> {
+        let mut others = Vec::new();
+        for pod in files::subdirectories(self.directories.plugin(D::TYPE).join("pods"))? {
+            for path in files::entries(pod)?.into_iter().map(|entry| entry.path()).filter(|path| path != record) {
+                others.extend(try_read::<D>(&path)?);
+            }
+        }
+        Ok(others)
     }
 }
 
