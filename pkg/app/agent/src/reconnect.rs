@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::ServerList;
 use component_base::task::supervise;
 use component_base::watcher::PathWatcher;
-use component_base::{Shutdown, durable};
+use component_base::{Shutdown, durable, files};
 
 const FILE: &str = "server-addresses";
 /// An agent names the command after it has had no server for this long.
@@ -30,7 +30,10 @@ pub fn follow(data_dir: &Path, shutdown: &Shutdown, apply: impl Fn(Vec<String>) 
 
 async fn follow_file(file: &Path, apply: &(dyn Fn(Vec<String>) + Sync)) -> std::io::Result<()> {
     // Most machines have no such file.
-    let read = || std::fs::read_to_string(file).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
+    let read = || {
+        let text = files::or_problem(file, std::fs::read_to_string(file));
+        text.unwrap_or_default().split_whitespace().map(str::to_owned).collect()
+    };
     let watcher = PathWatcher::new([file]);
     apply(read());
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use component_base::clock::{Clock as _, SystemClock};
-use component_base::durable;
+use component_base::{durable, files};
 use jiff::Timestamp;
 use membership::unused;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,8 @@ pub struct SummarySource {
 impl SummarySource {
     pub fn new(storage: Storage, data_dir: &Path, address: Option<IpAddr>) -> Self {
         let file = data_dir.join("server/last-known/virtual-ip.json");
-        let saved = std::fs::read(&file).ok().and_then(|bytes| apimachinery::json::from_slice(&bytes).ok());
+        let saved = files::or_problem(&file, std::fs::read(&file))
+            .and_then(|bytes| apimachinery::json::from_slice(&bytes).ok());
         let source = Self { storage, file, address, age: parking_lot::Mutex::new(saved) };
         source.save_age();
         source

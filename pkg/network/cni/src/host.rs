@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apimachinery::json;
-use component_base::durable;
+use component_base::{durable, files};
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use netlink::{Link, Netlink};
@@ -82,7 +82,7 @@ pub fn restore_files(options: &NodeNetworkOptions) -> Result<(), Error> {
     if !options.bin_dir.join(PLUGIN).exists() {
         install_plugins(&options.bin_dir)?;
     }
-    let is_empty = || fs::read_dir(&options.conf_dir).map_or(true, |mut files| files.next().is_none());
+    let is_empty = || files::entries(&options.conf_dir).is_ok_and(|files| files.is_empty());
     if !options.conf_dir.join(CONFLIST).exists() && is_empty() {
         write_conflist(options)?;
     }
@@ -280,8 +280,8 @@ fn conflist_plugin(options: &NodeNetworkOptions) -> serde_json::Value {
 
 fn write_conflist(options: &NodeNetworkOptions) -> Result<(), Error> {
     let path = options.conf_dir.join(CONFLIST);
-    let current: serde_json::Value =
-        fs::read(&path).ok().and_then(|bytes| json::from_slice(&bytes).ok()).unwrap_or_default();
+    let bytes = files::read(&path).map_err(Error::io("looking for chained plugins".to_owned()))?;
+    let current: serde_json::Value = bytes.and_then(|bytes| json::from_slice(&bytes).ok()).unwrap_or_default();
     // Istio, Linkerd and others add their plugins behind ours.
     let chained = current["plugins"].as_array().into_iter().flatten().filter(|plugin| plugin["type"] != PLUGIN);
     let plugins: Vec<_> = std::iter::once(conflist_plugin(options)).chain(chained.cloned()).collect();

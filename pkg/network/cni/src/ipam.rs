@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use component_base::files;
 use families::{HasFamily as _, PerFamily};
 use rustix::fs::{FlockOperation, flock};
 
@@ -45,7 +46,7 @@ impl Ipam {
         let lock = File::create(dir.join(LOCK)).map_err(failed("locking"))?;
         flock(&lock, FlockOperation::LockExclusive).map_err(|e| failed("locking")(e.into()))?;
         let ipam = Self { dir: dir.to_owned(), pool, _lock: lock };
-        if fs::read_to_string(dir.join(BOOT)).unwrap_or_default() != boot {
+        if files::read_text(dir.join(BOOT)).map_err(failed("opening"))?.unwrap_or_default() != boot {
             ipam.void_reservations()?;
             fs::write(dir.join(BOOT), boot).map_err(failed("writing to"))?;
         }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use apimachinery::json;
 use client::{Cached, ObjectKey, Store};
-use component_base::durable;
 use component_base::task::spawn_blocking;
+use component_base::{durable, files};
 use component_helpers::ingress_classes::AbsentController;
 use component_helpers::namespaces::Namespace;
 use serde::{Deserialize, Serialize};
@@ -150,9 +150,9 @@ fn append_line(path: &Path, line: &[u8]) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Returns nothing if there is no readable file: then no policy was known.
+/// Returns nothing if there is no file: then no policy was known. An unreadable one is a problem in the status.
 pub fn read(path: &Path) -> SavedPolicies {
-    let Ok(bytes) = std::fs::read(path) else { return SavedPolicies::default() };
+    let Some(bytes) = files::or_problem(path, std::fs::read(path)) else { return SavedPolicies::default() };
     let mut lines = bytes.split(|byte| *byte == b'\n').map(json::from_slice::<SavedPolicies>).peekable();
     if let Some(Err(error)) = lines.peek() {
         tracing::warn!(%error, path = %path.display(), "cannot read the saved network policies; waiting for a server");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use component_base::files;
 use serde::{Deserialize, Serialize};
 
 use crate::Backend;
@@ -27,7 +28,8 @@ impl SavedOverlay {
     }
 
     pub fn read(agent_dir: &Path) -> Option<Self> {
-        apimachinery::json::from_slice(&std::fs::read(Self::file(agent_dir)).ok()?).ok()
+        let file = Self::file(agent_dir);
+        apimachinery::json::from_slice(&files::or_problem(&file, std::fs::read(&file))?).ok()
     }
 
     /// A full disk must not stop the network, so this only logs a failure. Returns whether the file is written.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use apimachinery::decode::{self, ContentType};
 use apimachinery::json;
+use component_base::files;
 use cri::v1;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -108,7 +109,11 @@ fn add(all: &mut DeviceGrant, mut more: DeviceGrant) {
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries = files::or_problem(directory, std::fs::read_dir(directory))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
     let mut files: Vec<PathBuf> =
         entries.filter(|path| path.extension().is_some_and(|end| end == "json" || end == "yaml")).collect();
     files.sort();
@@ -118,7 +123,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 fn read(file: &Path) -> Option<CdiSpec> {
     let kind = if file.extension().is_some_and(|end| end == "json") { ContentType::Json } else { ContentType::Yaml };
     // It may have been removed since.
-    let text = std::fs::read(file).ok()?;
+    let text = files::or_problem(file, std::fs::read(file))?;
     let decoded = decode::decode(&text, kind).map_err(|error| error.to_string());
     let spec = decoded.and_then(|of| json::from_value(&of.object).map_err(|error| error.to_string()));
     spec.map_err(|error| tracing::warn!(file = %file.display(), error, "skipping an unreadable file of CDI devices"))

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::files;
 use cri::v1;
 use kubelet_base::machine::{FileSystem, file_system};
 use kubelet_base::names;
@@ -41,7 +42,12 @@ pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
         warn_once!((), error, "cannot remove orphaned sandboxes");
         all_gone = false;
     }
-    for directory in std::fs::read_dir(kubelet.directories().all_pods()).into_iter().flatten().flatten() {
+    let directories = files::entries(kubelet.directories().all_pods()).unwrap_or_else(|error| {
+        warn_once!((), error, "cannot look for orphaned volumes");
+        all_gone = false;
+        Vec::new()
+    });
+    for directory in directories {
         let uid = directory.file_name().to_string_lossy().into_owned();
         if !is_orphan(kubelet, &uid) {
             continue;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use component_base::backoff::Backoff;
 use component_base::lasting::ProblemKind;
-use component_base::task;
 use component_base::watcher::{DirectoryWatcher, WatchFlags};
+use component_base::{files, task};
 use csi::registration::registration_client::RegistrationClient;
 use csi::registration::{InfoRequest, PluginInfo, RegistrationStatus};
 use csi::{call, connect};
@@ -119,7 +119,7 @@ fn watch(directory: &Path) -> std::io::Result<DirectoryWatcher> {
 }
 
 fn sockets(directory: &Path) -> HashMap<PathBuf, Identity> {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let entries = files::or_problem(directory, std::fs::read_dir(directory)).into_iter().flatten().flatten();
     let shown = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
     let sockets = shown.filter_map(|entry| {
         let metadata = entry.metadata().ok().filter(|metadata| metadata.file_type().is_socket())?;

@@ -48,7 +48,7 @@ pub struct ResizeProgress {
 impl ActuatedResources {
     pub fn load(pod_directory: &Path) -> Self {
         let path = pod_directory.join("resources.json");
-        let by_id = std::fs::read(&path).ok().and_then(|text| json::from_slice(&text).ok()).unwrap_or_default();
+        let by_id = kubelet_base::checkpoint::read(&path).unwrap_or_default();
         Self { path, by_id }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use apimachinery::decode::{self, ContentType};
 use apimachinery::tree::typed;
+use component_base::files;
 use component_base::lasting::ProblemKind;
 use component_base::watcher::PathWatcher;
 use k8s_openapi::api::core::v1::{Pod, Toleration};
@@ -27,7 +28,11 @@ pub async fn run(kubelet: Arc<Kubelet>, directory: PathBuf) {
         tracing::error!(directory = %directory.display(), %error, "cannot watch the directory of static pods; ignoring later changes");
     }
     loop {
-        let found = read_directory(&directory, &kubelet.config.node_name);
+        // While the directory cannot be listed, its pods keep running.
+        let found = read_directory(&directory, &kubelet.config.node_name).unwrap_or_else(|error| {
+            INVALID.note("", format_args!("it cannot look for static pods: {error}"));
+            known.clone()
+        });
         for uid in known.keys().filter(|uid| !found.contains_key(*uid)) {
             kubelet.remove(uid);
         }
@@ -46,10 +51,10 @@ pub async fn run(kubelet: Arc<Kubelet>, directory: PathBuf) {
 }
 
 /// The pods by uid. The uid is derived from the content, so a changed manifest is a new pod.
-fn read_directory(directory: &Path, node: &str) -> HashMap<String, Arc<Pod>> {
+fn read_directory(directory: &Path, node: &str) -> std::io::Result<HashMap<String, Arc<Pod>>> {
     let mut pods = HashMap::new();
     INVALID.end_all();
-    for path in std::fs::read_dir(directory).into_iter().flatten().flatten().map(|e| e.path()) {
+    for path in files::entries(directory)?.into_iter().map(|e| e.path()) {
         let known =
             path.extension().is_some_and(|e| ["yaml", "yml", "json"].iter().any(|it| e.eq_ignore_ascii_case(it)));
         if !known {
@@ -64,7 +69,7 @@ fn read_directory(directory: &Path, node: &str) -> HashMap<String, Arc<Pod>> {
             }
         }
     }
-    pods
+    Ok(pods)
 }
 
 #[derive(Debug, thiserror::Error)]

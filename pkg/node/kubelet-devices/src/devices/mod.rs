@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apimachinery::json;
-use component_base::durable;
+use component_base::{durable, files};
 use csi::call;
 use device_plugin::pod_resources::ContainerDevices;
 use device_plugin::v1beta1::device_plugin_client::DevicePluginClient;
@@ -70,7 +70,8 @@ pub struct DeviceManager {
 impl DeviceManager {
     pub fn open(root_dir: &Path) -> Self {
         let file = root_dir.join("devices.json");
-        let saved = std::fs::read(&file).ok().and_then(|bytes| json::from_slice::<DeviceState>(&bytes).ok());
+        let saved = files::or_problem(&file, std::fs::read(&file))
+            .and_then(|bytes| json::from_slice::<DeviceState>(&bytes).ok());
         let mut state = saved.unwrap_or_default();
         // Until their plugins are back.
         state.lose_all();

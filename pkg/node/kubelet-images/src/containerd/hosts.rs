@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use component_base::durable;
+use component_base::{durable, files};
 
 use super::{Error, io_error};
 use crate::names::OWN_REGISTRY;
@@ -15,22 +15,28 @@ use crate::registries::{ANY, HUB, MirrorEndpoint, Registries, real_host};
 const MARK: &str = "# Generated from registries.yaml; changes are overwritten.\n";
 const FILE: &str = "hosts.toml";
 
-fn is_foreign(file: &Path) -> bool {
-    fs::read_to_string(file).is_ok_and(|text| !text.starts_with(MARK))
+/// A file that cannot be read may be the user's, so it is never replaced or removed.
+fn is_foreign(file: &Path) -> Result<bool, Error> {
+    let text = files::read(file).map_err(io_error("looking for the user's own registries".to_owned()))?;
+    Ok(text.is_some_and(|text| !text.starts_with(MARK.as_bytes())))
 }
 
 /// Fails if the user has a file of their own for one of the registries.
 pub fn check(directory: &Path, registries: &Registries) -> Result<(), Error> {
-    let mut files = all(registries).into_keys().map(|name| directory.join(name).join(FILE));
-    files.find(|file| is_foreign(file)).map_or(Ok(()), |file| Err(Error::OwnHostsFile(file)))
+    for file in all(registries).into_keys().map(|name| directory.join(name).join(FILE)) {
+        if is_foreign(&file)? {
+            return Err(Error::OwnHostsFile(file));
+        }
+    }
+    Ok(())
 }
 
 pub fn write(directory: &Path, registries: &Registries) -> Result<(), Error> {
     check(directory, registries)?;
     let wanted = all(registries);
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+    for entry in files::entries(directory).map_err(io_error("listing the registries".to_owned()))? {
         let file = entry.path().join(FILE);
-        if file.exists() && !is_foreign(&file) && !wanted.contains_key(&*entry.file_name().to_string_lossy()) {
+        if file.exists() && !is_foreign(&file)? && !wanted.contains_key(&*entry.file_name().to_string_lossy()) {
             fs::remove_file(&file).map_err(io_error(format!("removing {}", file.display())))?;
             // An empty directory would hide the defaults. One with the user's certificates stays.
             let _ = fs::remove_dir(entry.path());
@@ -62,8 +68,9 @@ pub fn asked_for(root: &Path, registry: &str) -> Vec<String> {
     let escaped = registry.rsplit_once(':').map(|(host, port)| format!("{host}_{port}_"));
     let names = escaped.as_deref().into_iter().chain([registry, "_default"]);
     let directory = names.map(|name| root.join(name)).find(|directory| directory.exists());
-    let file: toml::Table =
-        directory.and_then(|directory| fs::read_to_string(directory.join(FILE)).ok()?.parse().ok()).unwrap_or_default();
+    let file: toml::Table = directory
+        .and_then(|directory| files::or_problem(&directory, fs::read_to_string(directory.join(FILE)))?.parse().ok())
+        .unwrap_or_default();
     let mirrors = file.get("host").and_then(toml::Value::as_table).into_iter().flat_map(toml::Table::keys);
     let server = file.get("server").and_then(toml::Value::as_str).unwrap_or(real_host(registry));
     let host = |url: &str| url.split_once("://").map_or(url, |(_, rest)| rest).split('/').next().map(str::to_owned);

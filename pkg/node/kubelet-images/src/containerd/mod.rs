@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::durable;
 use component_base::lasting::ProblemKind;
 use component_base::programs::{self, find};
 use component_base::proxy::ProxySettings;
+use component_base::{Shutdown, files};
 use cri::{RemoteRuntime, RuntimeService as _};
 use kubelet_base::warn_once;
 use rustix::process::{Pid, PidfdFlags, Signal};
@@ -127,7 +127,8 @@ impl ContainerdOptions {
 
     /// The configuration with which containerd was started last; empty before the first start.
     fn last_config(&self) -> String {
-        fs::read_to_string(self.config_file()).unwrap_or_default()
+        let file = self.config_file();
+        files::or_problem(&file, fs::read_to_string(&file)).unwrap_or_default()
     }
 
     /// The snapshotter that has the images of this node, if it is overlayfs or native.
@@ -364,7 +365,7 @@ async fn wait_ready(
 }
 
 fn last_line(path: &Path) -> String {
-    let text = fs::read_to_string(path).unwrap_or_default();
+    let text = files::read_text(path).map_or_else(|error| error.to_string(), Option::unwrap_or_default);
     text.lines().last().unwrap_or_default().to_owned()
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use apimachinery::text::read_settings;
-use component_base::programs;
+use component_base::{files, programs};
 use procfs::process::Process;
 use serde::Deserialize as _;
 use serde_json::json;
@@ -168,8 +168,10 @@ fn generated(options: &ContainerdOptions, runc: &Path, machine: &HostFeatures) -
 
 /// The `*.toml` files of a directory, by name.
 fn drop_ins(directory: Option<&Path>) -> Result<Vec<(PathBuf, Table)>, Error> {
-    let entries = directory.and_then(|directory| fs::read_dir(directory).ok()).into_iter().flatten().flatten();
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    let Some(directory) = directory else { return Ok(Vec::new()) };
+    let entries = files::entries(directory)
+        .map_err(|error| Error::DropIn { file: directory.to_owned(), why: error.to_string() })?;
+    let mut files: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
     files.retain(|file| file.extension().is_some_and(|ending| ending == "toml"));
     files.sort();
     let read = |file: &Path| {

@@ -10,10 +10,10 @@ use std::time::UNIX_EPOCH;
 use apimachinery::image::stored_name;
 use apimachinery::json;
 use apimachinery::text::{SettingsError, read_settings};
-use component_base::durable;
 use component_base::lasting::ProblemKind;
 use component_base::task::spawn_blocking;
 use component_base::watcher::PathWatcher;
+use component_base::{durable, files};
 use cri::ImageService;
 use cri::containerd::Containerd;
 use kubelet_base::warn_once;
@@ -76,7 +76,9 @@ fn is_list(path: &Path) -> bool {
 /// The archives and lists in `directory`. Everything else is named in the log.
 fn files(directory: &Path) -> BTreeMap<PathBuf, ImportRecord> {
     let mut files = BTreeMap::new();
-    for path in fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
+    for path in
+        files::or_problem(directory, fs::read_dir(directory)).into_iter().flatten().flatten().map(|entry| entry.path())
+    {
         match stamp(&path) {
             Ok(record) => drop(files.insert(path, record)),
             Err(error) => warn_once!(&path, error, path = %path.display(), "skipping a file in the images directory"),
@@ -173,14 +175,15 @@ pub(super) fn file_with(root_dir: &Path, name: &str) -> Option<PathBuf> {
 pub(super) fn edit_record(root_dir: &Path, edit: impl FnOnce(&mut BTreeSet<String>)) -> Result<(), Error> {
     let turn = fs::File::open(root_dir).and_then(|directory| directory.lock().map(|()| directory));
     let _turn = turn.map_err(super::io_error(format!("locking {}", root_dir.display())))?;
-    let mut all = imported_by_command(root_dir);
+    let saved = kubelet_base::checkpoint::try_read(&root_dir.join(OF_COMMANDS));
+    let mut all = saved.map_err(super::io_error("noting the imported images".to_owned()))?.unwrap_or_default();
     edit(&mut all);
     Ok(durable::write_private(&root_dir.join(OF_COMMANDS), serde_json::json!(all).to_string().as_bytes())?)
 }
 
-/// An unreadable record counts as empty, so that all archives are imported again.
+/// A damaged record counts as empty, so that all archives are imported again.
 fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
-    fs::read(file).ok().and_then(|text| json::from_slice(&text).ok()).unwrap_or_default()
+    files::or_problem(file, fs::read(file)).and_then(|text| json::from_slice(&text).ok()).unwrap_or_default()
 }
 
 /// Fails for anything but an archive or a list.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
 use component_base::cleanup::remove_tree;
+use component_base::files;
 use component_base::task::spawn_blocking;
 use kubelet_volumes::volumes::mount_table::is_mounted_anywhere;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -64,7 +65,8 @@ impl From<rustix::io::Errno> for LocalVolumeError {
 
 /// Continues the removals that an earlier run did not finish.
 pub fn resume(kubelet: &Arc<Kubelet>) {
-    let Ok(records) = std::fs::read_dir(kubelet.config.root_dir.join(RECORDS)) else { return };
+    let directory = kubelet.config.root_dir.join(RECORDS);
+    let Some(records) = files::or_problem(&directory, std::fs::read_dir(&directory)) else { return };
     for record in records.flatten() {
         kubelet.shutdown.spawn(finish(record.path()));
     }

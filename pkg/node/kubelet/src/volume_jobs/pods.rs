@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::EventType::Warning;
-use component_base::durable;
 use component_base::task;
+use component_base::{durable, files};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::{PodExt as _, claim_of};
 use kubelet_volumes::volumes::mount_table::is_mounted_anywhere;
@@ -44,7 +44,7 @@ pub enum PodCallError {
 /// Thaws the pods of a job that was killed together with the last kubelet.
 pub fn thaw_leftovers(root_dir: &Path) {
     let file = root_dir.join(FROZEN);
-    let Ok(text) = std::fs::read_to_string(&file) else { return };
+    let Some(text) = files::or_problem(&file, std::fs::read_to_string(&file)) else { return };
     let groups: Vec<PathBuf> = text.lines().map(PathBuf::from).collect();
     if let Err(error) = freezer::thaw(&groups).and_then(|()| std::fs::remove_file(&file)) {
         tracing::error!(%error, "cannot thaw the pods of a volume");
