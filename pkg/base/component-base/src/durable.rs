@@ -2,9 +2,9 @@
 //!
 //! These functions wait for the disk, so async code calls them in `spawn_blocking`.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// The mode of a file that only its owner may read.
@@ -36,19 +36,21 @@ pub fn write(path: &Path, mode: u32, contents: &[u8]) -> Result<(), WriteError> 
 
 /// Like [`write()`], for contents that do not fit in memory. If `fill` fails, the old file stays.
 pub fn write_with(path: &Path, mode: u32, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), WriteError> {
-    through_temporary(path, mode, |file, temporary| {
+    through_temporary(path, |file| {
+        // Some file systems, such as FAT, refuse every change of a mode.
+        if mode != PRIVATE {
+            file.set_permissions(Permissions::from_mode(mode))?;
+        }
         fill(file)?;
-        file.sync_all()?;
-        rename(temporary, path)
-    })
+        file.sync_all()
+    })?;
+    sync(directory_of(path)).map_err(|cause| WriteError { path: path.to_owned(), cause })
 }
 
 /// Like [`write_private`], but only safe against a power cut after the caller has called [`sync`] for the file and its
 /// directory. It is for callers that sync many files in one batch.
 pub fn write_unsynced(path: &Path, contents: &[u8]) -> Result<(), WriteError> {
-    through_temporary(path, PRIVATE, |file, temporary| {
-        file.write_all(contents).and_then(|()| fs::rename(temporary, path))
-    })
+    through_temporary(path, |file| file.write_all(contents))
 }
 
 /// Whether a crash during a write leaves a file with such a name.
@@ -56,40 +58,31 @@ pub fn is_temporary(name: &str) -> bool {
     name.starts_with('.') && name.ends_with(TEMPORARY_SUFFIX)
 }
 
-fn through_temporary(
-    path: &Path,
-    mode: u32,
-    finish: impl FnOnce(&mut File, &Path) -> io::Result<()>,
-) -> Result<(), WriteError> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
+/// The temporary file has the mode [`PRIVATE`], and is removed after a failure.
+fn through_temporary(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), WriteError> {
     // The whole name may be as long as the file system allows.
-    let temporary = path.with_file_name(format!(".{name:.50}.{:016x}{TEMPORARY_SUFFIX}", rand::random::<u64>()));
-    let written = create(&temporary, mode).and_then(|mut file| finish(&mut file, &temporary));
-    written.map_err(|cause| {
-        // The file may hold a key. If it stays, the first error is still the one to report.
-        let _ = fs::remove_file(&temporary);
-        WriteError { path: path.to_owned(), cause }
-    })
+    let prefix = format!(".{:.50}.", path.file_name().unwrap_or_default().to_string_lossy());
+    let created = tempfile::Builder::new().prefix(&prefix).suffix(TEMPORARY_SUFFIX).tempfile_in(directory_of(path));
+    let written = created.and_then(|mut temporary| {
+        fill(temporary.as_file_mut())?;
+        Ok(temporary.persist(path).map(drop)?)
+    });
+    written.map_err(|cause| WriteError { path: path.to_owned(), cause })
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Renames a file or a directory whose contents are on the disk already.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    sync(to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+    sync(directory_of(to))
 }
 
 /// Waits until the contents of a file, or the entries of a directory, are on the disk.
 pub fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
-}
-
-fn create(path: &Path, mode: u32) -> io::Result<File> {
-    let file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
-    // Some file systems, such as FAT, refuse every change of a mode.
-    if mode != PRIVATE {
-        file.set_permissions(Permissions::from_mode(mode))?;
-    }
-    Ok(file)
 }
 
 #[cfg(test)]
