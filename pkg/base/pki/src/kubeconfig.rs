@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
 
 use crate::authority::Leaf;
 
@@ -23,30 +24,41 @@ pub struct Kubeconfig<'a> {
 }
 
 impl std::fmt::Display for Kubeconfig<'_> {
-    /// Writes YAML with all strings quoted.
+    /// Writes YAML.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let cluster = quoted(self.cluster);
-        let user = quoted(self.user);
+        let Self { server, cluster, user, .. } = self;
         let credentials = match &self.auth {
-            UserAuth::Certificate(leaf) => format!(
-                "    client-certificate-data: {}\n    client-key-data: {}\n",
-                STANDARD.encode(leaf.cert_pem()),
-                STANDARD.encode(leaf.key.to_client_pem())
-            ),
-            UserAuth::Token(token) => format!("    token: {}\n", quoted(token)),
+            UserAuth::Certificate(leaf) => json!({
+                "client-certificate-data": STANDARD.encode(leaf.cert_pem()),
+                "client-key-data": STANDARD.encode(leaf.key.to_client_pem()),
+            }),
+            UserAuth::Token(token) => json!({"token": token}),
         };
-        write!(
-            f,
-            "apiVersion: v1\nkind: Config\nclusters:\n- name: {cluster}\n  cluster:\n    \
-             certificate-authority-data: {ca}\n    server: {server}\ncontexts:\n- name: {cluster}\n  context:\n    \
-             cluster: {cluster}\n    user: {user}\ncurrent-context: {cluster}\npreferences: {{}}\nusers:\n- name: {user}\n  user:\n{credentials}",
-            ca = STANDARD.encode(self.ca_pem),
-            server = quoted(self.server),
-        )
+        let endpoint = json!({"server": server, "certificate-authority-data": STANDARD.encode(self.ca_pem)});
+        let file = json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": cluster, "cluster": endpoint}],
+            "contexts": [{"name": cluster, "context": {"cluster": cluster, "user": user}}],
+            "current-context": cluster,
+            "users": [{"name": user, "user": credentials}],
+        });
+        f.write_str(&serde_saphyr::to_string(&file).map_err(|_| std::fmt::Error)?)
     }
 }
 
-/// A YAML double-quoted scalar.
-fn quoted(text: &str) -> String {
-    format!("{text:?}")
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Scripts find the address and the certificates with grep and sed.
+    #[test]
+    fn a_long_value_stays_on_its_line() {
+        let ca_pem = "x".repeat(600);
+        let auth = UserAuth::Token("a");
+        let text =
+            Kubeconfig { server: "https://[::1]:6443", ca_pem: &ca_pem, cluster: "no", user: "u", auth }.to_string();
+        assert!(text.contains(&format!(" certificate-authority-data: {}\n", STANDARD.encode(&ca_pem))), "{text}");
+        assert!(text.contains("current-context: \"no\"\n"), "{text}");
+    }
 }
