@@ -5,22 +5,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use der::pem::{self, LineEnding};
 use rustls::pki_types::CertificateDer;
 
 use crate::error::Error;
 
 /// Encodes PEM, with 64 characters per line.
-pub fn to_pem(label: &str, der: &[u8]) -> String {
-    let body = STANDARD.encode(der);
-    let mut pem = format!("-----BEGIN {label}-----\n");
-    for line in body.as_bytes().chunks(64) {
-        pem.extend(line.iter().map(|b| char::from(*b)));
-        pem.push('\n');
-    }
-    pem.push_str(&format!("-----END {label}-----\n"));
-    pem
+pub fn to_pem(label: &'static str, der: &[u8]) -> String {
+    pem::encode_string(label, LineEnding::LF, der).expect("only a label can be wrong, and ours are constants")
 }
 
 pub(crate) fn certificates_pem(certs: &[CertificateDer<'_>]) -> String {

@@ -17,6 +17,8 @@ pub struct PemBlock {
 }
 
 /// Returns the blocks of a PEM text in order. Text between them, and blocks that cannot be decoded, are skipped.
+///
+/// Like Go, it ignores the blank lines that templates leave inside a block. The libraries for PEM refuse those.
 pub fn pem_blocks(text: &str) -> Vec<PemBlock> {
     let mut blocks = Vec::new();
     let mut rest = text;
@@ -148,6 +150,9 @@ mod tests {
         let shown: Vec<_> = blocks.iter().map(|b| (b.label.as_str(), b.has_headers, b.der.as_slice())).collect();
         assert_eq!(shown, [("A", false, &[1, 2][..]), ("B", true, &[3][..])]);
         assert_eq!(pem_blocks("-----BEGIN A-----\nAQI=\n-----END B-----"), []);
+        for der in [&[][..], &[7; 48], &[7; 49]] {
+            assert_eq!(pem_blocks(&crate::to_pem("A", der))[0].der, der);
+        }
     }
 
     #[test]

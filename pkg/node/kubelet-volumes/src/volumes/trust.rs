@@ -6,7 +6,6 @@ use std::sync::Arc;
 use apimachinery::labels::LabelSelector;
 use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::ClusterTrustBundleProjection;
-use x509_parser::pem::Pem;
 
 use super::{SetUpContext, VolumeError};
 
@@ -43,8 +42,8 @@ fn choose(all: &[Arc<ClusterTrustBundle>], source: &ClusterTrustBundleProjection
 }
 
 fn join<'a>(bundles: impl Iterator<Item = &'a str>) -> Vec<u8> {
-    let blocks = bundles.flat_map(|text| Pem::iter_from_buffer(text.as_bytes()).flatten().collect::<Vec<_>>());
-    let certificates: BTreeSet<Vec<u8>> = blocks.map(|block| block.contents).collect();
+    let blocks = bundles.flat_map(pki::inspect::pem_blocks);
+    let certificates: BTreeSet<Vec<u8>> = blocks.map(|block| block.der).collect();
     certificates.iter().flat_map(|certificate| pki::to_pem("CERTIFICATE", certificate).into_bytes()).collect()
 }
 
