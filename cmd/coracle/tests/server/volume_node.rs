@@ -71,9 +71,12 @@ fn answer(server: &mut BufReader<impl Read + Write>, root: &Path) -> io::Result<
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && server.read_line(&mut head)? > 0 {}
     if head.starts_with(&format!("POST {} ", inventory::PATH)) {
-        // The reader takes nothing behind the end of the object.
-        let request = serde_json::Deserializer::from_reader(body_start(server, &head)?).into_iter().next();
-        let body = serde_json::to_string(&report(&request.ok_or(io::ErrorKind::UnexpectedEof)??, root)?)?;
+        // A request is short enough for one chunk.
+        if head.to_lowercase().contains("transfer-encoding: chunked") {
+            server.skip_until(b'\n')?;
+        }
+        let request = serde_json::Deserializer::from_reader(&mut *server).into_iter::<InventoryRequest>().next();
+        let body = serde_json::to_string(&report(&request.expect("a request has a body")?, root)?)?;
         write!(
             server.get_mut(),
             "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
@@ -101,14 +104,6 @@ fn answer(server: &mut BufReader<impl Read + Write>, root: &Path) -> io::Result<
     drop(socket);
     worker.wait()?;
     outcome
-}
-
-/// Skips the size of the first chunk, if the body has chunks. A request is short enough for one.
-fn body_start<'a, R: io::BufRead>(server: &'a mut R, head: &str) -> io::Result<&'a mut R> {
-    if head.to_lowercase().contains("transfer-encoding: chunked") {
-        server.skip_until(b'\n')?;
-    }
-    Ok(server)
 }
 
 /// The data of the requested volumes, under the paths that the server knows.

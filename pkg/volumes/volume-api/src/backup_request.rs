@@ -2,7 +2,7 @@
 
 use crate::record::VolumeRecord;
 
-/// It ends the request's ID, because an earlier server would drop a new field. Such a server keeps the backup.
+/// It ends the ID of a request whose backup counts as a scheduled one.
 const EXPIRING: &str = "-expiring";
 
 /// If two requests share a backup, the later variant wins.
@@ -50,11 +50,6 @@ impl VolumeRecord {
         }
     }
 
-    /// Whether the controller knows [`BackupLifetime::BeforeRestore`]. One of 0.5.0 does not, and follows no upgrades either.
-    pub fn can_back_up_before_restore(&self) -> bool {
-        self.upgrades.versions.is_some()
-    }
-
     pub fn wants_lasting_backup(&self) -> bool {
         self.requested_lifetime() == Some(BackupLifetime::UntilDeleted)
     }
@@ -80,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_gets_a_backup_of_its_own_that_an_earlier_server_ignores() {
+    fn a_restore_gets_a_backup_of_its_own() {
         let mut record = VolumeRecord::default();
         record.request_backup("1", BeforeRestore);
         assert_eq!(record.backup_request, None);

@@ -64,7 +64,7 @@ pub trait RepositoryUpkeep: Send + Sync {
     async fn save_objects(&self, repository: KeyedRepository, objects: PackedObjects) -> Result<String, JobError>;
 
     /// Returns `recorded` if that file exists, and otherwise the objects of the newest backup that has some.
-    /// A restored store, or a server of 0.5.0, may have lost the ID of the last file.
+    /// A restored store may have lost the ID of the last file.
     async fn find_objects(
         &self,
         repository: KeyedRepository,

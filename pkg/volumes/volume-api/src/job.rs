@@ -19,7 +19,7 @@ use crate::timelines::TimelineView;
 /// The kubelet's path for jobs, and the protocol to which a request there upgrades.
 pub const PATH: &str = "/volumeJobs";
 pub const PROTOCOL: &str = "coracle-volume-job.v1";
-/// The activity that a kubelet reports while a backup waits for a hook. Such a kubelet can run several backups at once.
+/// The activity that a kubelet reports while a backup waits for a hook. Another backup may run meanwhile.
 pub const RUNNING_HOOKS: &str = "running the hooks of the pods";
 /// The start of a backup's warning that is not about damage.
 pub const PRUNE_FAILED: &str = "cannot delete old backups";
@@ -31,10 +31,10 @@ pub const LOST_DATA: &str = "has lost data of";
 pub struct Job {
     pub task: Task,
     pub limits: CopyLimits,
-    /// The ID of the server's cluster. Version 0.3.0 sends none.
-    pub cluster: Option<String>,
-    /// The server's clock. Version 0.4.0 sends none.
-    pub now: Option<Timestamp>,
+    /// The ID of the server's cluster.
+    pub cluster: String,
+    /// The server's clock.
+    pub now: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -123,16 +123,21 @@ pub struct SaveTask {
 pub enum SavePurpose {
     /// Runs the pods' hooks, checks the repository, and deletes old backups.
     Backup {
-        /// A worker of 0.3.0 keeps this many backups, of whatever timeline. Newer servers send 0, which keeps all.
+        /// Always 0. A worker of 0.6 requires the field, and ignores its value.
         retention: usize,
-        /// A server of 0.3.0 sends none.
-        policy: Option<Box<BackupPolicy>>,
+        policy: Box<BackupPolicy>,
     },
     Standby,
     /// With the ID under which the directory was set aside, if the pods have stopped.
     Move {
         set_aside: Option<String>,
     },
+}
+
+impl SavePurpose {
+    pub fn backup(policy: BackupPolicy) -> Self {
+        Self::Backup { retention: 0, policy: policy.into() }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,8 +183,7 @@ pub struct VolumeToSave {
     pub born: Option<Timestamp>,
     /// The job fails if the directory lacks this point.
     pub reached: Option<TimelinePoint>,
-    /// The job fails if this version has replaced that of the directory. `None` if a person has named the directory, and from
-    /// a server of 0.5.0.
+    /// The job fails if this version has replaced that of the directory. `None` if a person has named the directory.
     pub version: Option<DataVersion>,
 }
 

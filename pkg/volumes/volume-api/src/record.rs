@@ -26,7 +26,7 @@ pub struct VolumeRecord {
     /// Asks for a backup now. The controller removes it when a backup that began later has ended.
     #[serde(skip_serializing_if = "is_default")]
     pub backup_request: Option<String>,
-    /// The same for a backup before a restore. A server of 0.5.0 must not see it: its restore would take that very backup.
+    /// The same for a backup before a restore. Version 0.6 expects it in a field of its own.
     #[serde(skip_serializing_if = "is_default")]
     pub request_before_restore: Option<String>,
     /// The claim had opted out at the last time of the schedule.
@@ -62,7 +62,7 @@ pub struct VolumeRecord {
     /// When the directory of the last copy was created, if its file system knows that.
     #[serde(skip_serializing_if = "is_default")]
     pub directory_born: Option<Timestamp>,
-    /// The version of the volume's directory. `None` until the controller has compared a volume of 0.3.0 with the disks.
+    /// The version of the volume's directory. `None` until the controller has stamped one that it has not made.
     #[serde(skip_serializing_if = "is_default")]
     pub version: Option<DataVersion>,
     /// When the directory got that version. Older backups of other data belong to a history that the claim has left.
@@ -74,7 +74,7 @@ pub struct VolumeRecord {
     /// The point of the last complete copy, or else of a copy that the directory lacks.
     #[serde(skip_serializing_if = "is_default")]
     pub reached: Option<TimelinePoint>,
-    /// The directory has gone back. The fault is then `Missing`, so that version 0.5.0 neither mounts nor copies it.
+    /// The directory has gone back. The fault is then `Missing`, as version 0.6 expects.
     #[serde(skip_serializing_if = "is_default")]
     pub newer_data: Option<NewerData>,
     /// The counter of the standby copy that a person has passed over, by naming other data or for a directory that went back.

@@ -62,7 +62,7 @@ impl TimelineLabel {
     }
 }
 
-/// It travels in the backup's description, which a worker of 0.3.0 stores too. Newer workers repeat it in restic's tags.
+/// It travels in the backup's description. The worker repeats it in restic's tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupLabel {
@@ -70,7 +70,7 @@ pub struct BackupLabel {
     pub timeline: TimelineLabel,
     pub epoch: u64,
     pub counter: Option<CopyCounter>,
-    /// It is also set for a backup with an occasion, so that a worker of 0.5.0 neither counts nor deletes that one.
+    /// It is also set for a backup with an occasion, which must not count among the scheduled ones.
     pub is_requested: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub occasion: Option<BackupOccasion>,

@@ -18,8 +18,7 @@ use crate::stamp::timeline::Timeline;
 pub const DEFINITION: &str = include_str!("volume_operation.yaml");
 /// Keeps an operation that is deleted until it is rolled back.
 pub const FINALIZER: &str = "coracle.io/volume-operation";
-/// Begins a `fromVolume` that names a version. A server of 0.4.0 would drop a field of its own, and take the newest backup;
-/// this way it finds none.
+/// Begins a `fromVolume` that names a version. No volume has a colon in its name.
 const VERSION_PREFIX: &str = "version:";
 /// The operations that commands and the controller create stay for a week.
 const KEPT_SECONDS: u32 = 7 * 24 * 3600;
@@ -239,8 +238,7 @@ pub struct ClaimPlan {
     pub state: ClaimState,
 }
 
-/// A directory or a standby copy of another volume or node, which stays where it is. The plan's source then names no data on
-/// the plan's node, so a leader of 0.4.0 rolls the operation back.
+/// A directory or a standby copy of another volume or node, which stays where it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedVersion {
     pub claim: String,

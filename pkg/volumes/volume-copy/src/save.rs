@@ -14,7 +14,6 @@ use volume_api::files::{FileAction, FileKind};
 use volume_api::job::{
     BackupPolicy, ClaimName, CopyMethod, JobOutcome, KubeletCall, PRUNE_FAILED, SavePurpose, SaveTask, VolumeToSave,
 };
-use volume_api::retention::Retention;
 use volume_api::room::RoomNeed;
 use volume_api::timelines::BackupLabel;
 
@@ -87,23 +86,26 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
     let stage = Stage::new(first, purpose, &context.scratch)?;
 
     let begun = Timestamp::now();
-    let policy = policy_of(&task.purpose);
+    let policy = match &task.purpose {
+        SavePurpose::Backup { policy, .. } => Some(&**policy),
+        SavePurpose::Standby | SavePurpose::Move { .. } => None,
+    };
     let mut volumes = Vec::new();
     for (volume, tree) in task.volumes.iter().zip(trees) {
         let files = context.files.clone();
         let repository = VolumeRepository::open_or_create(files, &volume.repository, &volume.password, &context.meter)?;
-        let backups = policy.as_ref().map(|policy| timeline::points_of_backups(&repository, policy)).transpose()?;
+        let backups = policy.map(|policy| timeline::points_of_backups(&repository, policy)).transpose()?;
         timeline::require_newest(volume, &task.purpose, &backups.unwrap_or_default())?;
 
         let mut check = MendReport::default();
-        if let Some(policy) = &policy {
+        if let Some(policy) = policy {
             check = repository.check(policy.reads_all, &context.meter)?;
             repository.ensure_key_file(&volume.password)?;
         } else if task.purpose == (SavePurpose::Move { set_aside: None }) {
             // A move builds on the standby copy, whose files it hashes anyway. So it needs only intact trees.
             check = mend(repository.raw(), CheckedShare::NOTHING, &context.meter)?;
         }
-        let parent = repository.parent(policy.as_ref().map(|policy| policy.timelines.own.id.as_str()))?;
+        let parent = repository.parent(policy.map(|policy| policy.timelines.own.id.as_str()))?;
         volumes.push(VolumeSave {
             volume,
             tree: Arc::new(tree),
@@ -134,17 +136,10 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
     let Some(policy) = policy else { return Ok(outcome) };
     for volume in volumes {
         let ClaimName { namespace, name } = &volume.volume.claim;
-        let warnings = volume.finish_backup(&task.purpose, &policy, outcome.time)?;
+        let warnings = volume.finish_backup(policy, outcome.time)?;
         outcome.warnings.extend(warnings.iter().map(|warning| format!("{warning} (PVC {namespace}/{name})")));
     }
     Ok(outcome)
-}
-
-/// The count of a server of 0.3.0 names no timeline, so it applies only to backups without a label.
-fn policy_of(purpose: &SavePurpose) -> Option<BackupPolicy> {
-    let SavePurpose::Backup { retention, policy } = purpose else { return None };
-    let counted = || BackupPolicy { retention: Retention::of_count(*retention), ..BackupPolicy::default() };
-    Some(policy.as_deref().cloned().unwrap_or_else(counted))
 }
 
 /// The job reports its first failure, and none of these.
@@ -227,7 +222,7 @@ fn commit(task: &SaveTask, volumes: &[VolumeSave<'_>], instant: SavedInstant, be
 
 impl VolumeSave<'_> {
     /// Proves that the backup of `time` has all its chunks, and only then deletes old ones. Returns warnings.
-    fn finish_backup(self, purpose: &SavePurpose, policy: &BackupPolicy, time: Timestamp) -> Result<Vec<String>> {
+    fn finish_backup(self, policy: &BackupPolicy, time: Timestamp) -> Result<Vec<String>> {
         self.context.meter.begin("checking the backups", 0);
         let mut warnings = Vec::from_iter(self.check.warning());
         let damaged = self.repository.mark_damage()?;
@@ -243,13 +238,10 @@ impl VolumeSave<'_> {
         }
 
         self.context.meter.begin("deleting old backups", 0);
-        let locked = match purpose {
-            _ if policy.timelines.is_dropped() => return Ok(warnings),
-            SavePurpose::Backup { policy: Some(_), .. } => self.repository.lock_exclusively(),
-            // A server of 0.3.0 knows no locks.
-            _ => Ok(()),
-        };
-        match locked.and_then(|()| self.repository.expire(policy, time)) {
+        if policy.timelines.is_dropped() {
+            return Ok(warnings);
+        }
+        match self.repository.lock_exclusively().and_then(|()| self.repository.expire(policy, time)) {
             Ok(()) => {}
             Err(Error::DamageFound) => return Err(Error::DamageFound),
             Err(error) => warnings.push(format!("{PRUNE_FAILED}: {error}")),

@@ -155,6 +155,10 @@ impl Nodes {
     }
 }
 
+fn backup_keeping(retention: Retention) -> SavePurpose {
+    SavePurpose::backup(BackupPolicy { retention, ..BackupPolicy::default() })
+}
+
 /// Everything that a copy must keep, by path. Hard links show as the first path of their inode.
 fn listing(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut found = BTreeMap::new();

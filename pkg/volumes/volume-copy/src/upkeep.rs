@@ -68,7 +68,7 @@ impl VolumeRepository {
     }
 
     /// Applies the retention after the backup of `own`. Data is deleted by the first prune that finds it unused for
-    /// 23 hours. That protects readers, and writers of 0.3.0, which take no lock.
+    /// 23 hours. That protects readers, whose lock may have lapsed.
     pub(crate) fn expire(&self, policy: &BackupPolicy, own: Timestamp) -> Result<()> {
         let snapshots = self.snapshots()?;
         let backups: Vec<_> = snapshots.iter().map(dated).collect();

@@ -39,8 +39,8 @@ const STACK_BYTES: usize = 32 << 20;
 pub fn main() -> io::Result<()> {
     let channel = Arc::new(KubeletChannel::new(io::stdin().as_fd().try_clone_to_owned()?.into()));
     let JobMessage::Start(job) = channel.receive()? else { return Err(io::Error::other("expected a job")) };
-    let offset = job.now.map(|now| now.duration_since(Timestamp::now()));
-    let clock_offset = offset.filter(|offset| offset.abs() > CLOCK_TOLERANCE).unwrap_or_default();
+    let offset = job.now.duration_since(Timestamp::now());
+    let clock_offset = if offset.abs() > CLOCK_TOLERANCE { offset } else { SignedDuration::ZERO };
     let scratch = std::env::var_os(SCRATCH_VARIABLE).unwrap_or_default().into();
     let meter = Meter::new(job.limits.bytes_per_second);
     std::thread::spawn({

@@ -41,7 +41,7 @@ impl BackupAccess {
     }
 
     async fn open_for_backup(&mut self, task: &mut SaveTask) -> Result<(), FileError> {
-        let SavePurpose::Backup { policy: Some(policy), .. } = &mut task.purpose else { return Ok(()) };
+        let SavePurpose::Backup { policy, .. } = &mut task.purpose else { return Ok(()) };
         policy.timelines = self.shelf.timelines().await?;
         self.may_write = true;
         self.owns_passwords = policy.timelines.owns_passwords(jiff::Timestamp::now());

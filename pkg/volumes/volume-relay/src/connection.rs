@@ -52,7 +52,8 @@ impl JobConnection {
                 Err(status) => return Err(JobError::Interrupted(format!("node {node} answers {status}"))),
             };
         let mut connection = Self { node: node.to_owned(), stream };
-        job.now = Some(jiff::Timestamp::now());
+        // The connection may have taken seconds.
+        job.now = jiff::Timestamp::now();
         connection.send(JobMessage::Start(job)).await?;
         Ok(connection)
     }

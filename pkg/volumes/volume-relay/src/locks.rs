@@ -1,5 +1,5 @@
-//! The lock of a job on one repository. The server holds it, so it also covers a worker of 0.3.0, is renewed while a hook
-//! runs, and goes when a node is lost.
+//! The lock of a job on one repository. The server holds it, so it is renewed while a hook runs, and goes
+//! when a node is lost.
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, SystemTime};

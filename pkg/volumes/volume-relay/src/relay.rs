@@ -40,7 +40,7 @@ pub struct VolumeRelay {
     place: BackupPlace,
     limits: CopyLimits,
     host: Arc<dyn RelayHost>,
-    /// By node. Its backups take turns, to bound its memory, and because on a node of 0.3.0 each would end the last.
+    /// By node. Its backups take turns, to bound its memory.
     turns: Arc<Mutex<HashMap<String, Arc<Mutex<()>>>>>,
 }
 
@@ -174,7 +174,7 @@ impl VolumeRelay {
         mut turn: Option<OwnedMutexGuard<()>>,
         progress: watch::Sender<Progress>,
     ) -> Result<JobOutcome, JobError> {
-        let job = |task| Job { task, limits: self.limits, cluster: Some(self.host.timeline().id), now: None };
+        let job = |task| Job { task, limits: self.limits, cluster: self.host.timeline().id, now: Timestamp::now() };
         let mut second = None;
         match files {
             FileRoute::Node(node, served) => {

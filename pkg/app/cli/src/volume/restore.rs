@@ -206,8 +206,6 @@ fn settle(
                     &format!("{place} has no backup of {claim}{limit}; see `coracle backup ls`"),
                 );
             }
-            // A leader of version 0.5.0 would overlook the other user.
-            Err(refusal @ Refusal::Shared(_)) => tally.add_refusal(&operation, &refusal.to_string()),
             _ => settled.push(operation),
         }
     }

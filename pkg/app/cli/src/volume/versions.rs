@@ -189,11 +189,6 @@ pub async fn check(
         bail!(Refusal::NoVersion(claim, id.to_owned()));
     };
 
-    // A leader of version 0.5.0 would overlook the other user.
-    if let Err(refusal @ Refusal::Shared(_)) = volume_plan::resolve(&facts, namespace, spec) {
-        bail!(refusal);
-    }
-
     let warning = |other: &ObjectKey| {
         let remedy = versions::counterpart(&facts, other, &version)
             .map(|own| format!("; `{}` takes it to the same instant", restore_command(other, &own.id)));

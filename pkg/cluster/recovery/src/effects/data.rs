@@ -16,7 +16,7 @@ use crate::error::RecoveryError;
 use crate::facts::backups::key_secrets;
 use crate::plan::data::{DataPlan, results};
 
-/// The time for a backup to show its first progress. A leader of version 0.5.0 ignores the request.
+/// The time for a backup to show its first progress.
 const BACKUP_START_LIMIT: Duration = Duration::from_secs(120);
 const BACKUP_LIMIT: Duration = Duration::from_secs(3600);
 /// restic shows this many digits of a backup's ID.
@@ -43,10 +43,8 @@ pub fn back_up_first<'a>(
         let mut requested = Vec::new();
         for volume in bound_volumes(client, claims).await? {
             if volume.record.backup.is_expected && volume.record.fault.is_none() {
-                if volume.record.can_back_up_before_restore() {
-                    let request = |now: &mut LocalVolume| now.record.request_backup(id, BackupLifetime::BeforeRestore);
-                    volume::update(client, &volume.name, request).await?;
-                }
+                let request = |now: &mut LocalVolume| now.record.request_backup(id, BackupLifetime::BeforeRestore);
+                volume::update(client, &volume.name, request).await?;
                 requested.push(volume.claim);
             }
         }
@@ -56,8 +54,11 @@ pub fn back_up_first<'a>(
         for volume in wait_for_backups(client, &requested).await? {
             let state = &volume.record.backup;
             let cause = match (&state.failure, &state.last) {
-                _ if volume.record.open_backup_request().is_some() => "it takes too long",
-                _ if !volume.record.can_back_up_before_restore() => "the server that leads the controllers is too old",
+                _ if volume.record.open_backup_request().is_some() => {
+                    // A later backup would no longer show the data from before the restore.
+                    volume::update(client, &volume.name, |now| now.record.request_before_restore = None).await?;
+                    "it takes too long"
+                }
                 (Some(failure), _) => &failure.message,
                 (None, None) => "the controller has made none",
                 (None, Some(copy)) => {

@@ -19,7 +19,9 @@ use volume_plan::{ClusterFacts, last_backup, upkeep};
 use crate::machine::Writes;
 use crate::world::{Backup, CLAIMS, PlantedBug, World};
 
-const BACKUP: SavePurpose = SavePurpose::Backup { retention: 0, policy: None };
+fn backup() -> SavePurpose {
+    SavePurpose::backup(Default::default())
+}
 
 fn others<'a>(all: &'a [LocalVolume], own: &'a LocalVolume) -> impl Iterator<Item = &'a LocalVolume> {
     all.iter().filter(|volume| volume.name != own.name)
@@ -80,7 +82,7 @@ impl World {
             return;
         }
 
-        if volumes.iter().any(|volume| self.node_refuses(volume, &BACKUP)) {
+        if volumes.iter().any(|volume| self.node_refuses(volume, &backup())) {
             for volume in volumes {
                 self.change_volume(&volume.name, |it| {
                     it.record.backup.fail(begun, "the directory has gone back");
@@ -148,7 +150,7 @@ impl World {
         let awaiting: Vec<_> = self.store.volumes.iter().filter(|it| it.awaits_last_backup()).cloned().collect();
         let (mut volumes, mut writes) = (Vec::<LocalVolume>::new(), Vec::new());
         for volume in awaiting {
-            let is_refused = self.answers(&volume.node) && self.node_refuses(&volume, &BACKUP);
+            let is_refused = self.answers(&volume.node) && self.node_refuses(&volume, &backup());
             let machine = self.machines.get(&volume.node);
             let data = machine.and_then(|machine| machine.read(&volume.name, None).ok()).unwrap_or_default();
             let is_possible = self.answers(&volume.node)

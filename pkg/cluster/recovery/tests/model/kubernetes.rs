@@ -4,7 +4,7 @@ use client::{Cached as _, ObjectKey};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeStatus};
 use serde_json::json;
 use volume_api::copy_rules::wants_backups;
-use volume_api::gate::{check_compared, check_new_mount};
+use volume_api::gate::{check_compared, check_new_mount, check_running};
 use volume_api::record::Beginning;
 use volume_api::stamp::DataVersion;
 use volume_api::volume::{BACKUP_CHOICE, LocalVolume, NODE};
@@ -124,6 +124,10 @@ impl World {
         let wanted = self.store.pod.as_ref().filter(|pod| !pod.is_deleting).map(|pod| (&pod.uid, &pod.node));
         self.running.take_if(|(pod, _)| Some((&pod.uid, &pod.node)) != wanted);
         let Some(volumes) = self.bound() else { return };
+        // The kubelet stops a pod whose directory the record shows to have gone back.
+        if volumes.iter().any(|volume| self.answers(&volume.node) && check_running(volume, None).is_err()) {
+            self.running = None;
+        }
 
         let Some(mut pod) = self.store.pod.clone().filter(|pod| !pod.is_deleting || !self.answers(&pod.node)) else {
             let (key, uid) = (ObjectKey::new(NAMESPACE, "db"), self.next_id().to_string());

@@ -51,11 +51,8 @@ pub enum PlantedBug {
     OrdersByTime,
     OverlooksNewKey,
     OverlooksSetAside,
-    /// As in version 0.5.0.
     KeepsNoTimeline,
-    /// As in version 0.5.0.
     ListsOnlyOwnVolumes,
-    /// As in version 0.5.0.
     CopiesPodsUnchanged,
     ConfusesNamespaces,
 }

@@ -2,7 +2,8 @@
 //! [`volume_api::inventory`]. They arrive through the API server's proxy, and all can be repeated.
 //!
 //! `PUT /localVolumes/<directory>?path=<root>&stamp=<JSON>` creates a directory, and `DELETE` removes it. The stamp says
-//! what the sender knows of the volume; version 0.3.0 sends none. (local-path-provisioner runs a pod for each directory.)
+//! what the sender knows of the volume. Controllers in a process of their own send none.
+//! (local-path-provisioner runs a pod for each directory.)
 
 use std::path::{Path, PathBuf};
 
@@ -193,13 +194,7 @@ fn remove_held(held: &HeldData, records: &Path) -> Result<Deletion> {
         DataRole::Copy { .. } => location.copies(),
         DataRole::SetAside { id, .. } => location.set_aside(id),
     };
-    // A command of version 0.5.0 sends no timeline back.
-    let plain =
-        |held: &HeldData| HeldData { stamp: held.stamp.as_ref().map(DataStamp::without_timeline), ..held.clone() };
-    if !holdings::list(&location.root, std::slice::from_ref(location), false)?
-        .iter()
-        .any(|it| plain(&it.held) == plain(held))
-    {
+    if !holdings::list(&location.root, std::slice::from_ref(location), false)?.iter().any(|it| it.held == *held) {
         return if path.is_dir() { Err(LocalVolumeError::Changed) } else { Ok(Deletion::Begun(None)) };
     }
 

@@ -62,9 +62,7 @@ impl VolumeJobs {
             return tracing::warn!("a server has sent no job on volumes that this version understands");
         };
         let received = tokio::time::Instant::now();
-        if let Some(sender) = &job.cluster
-            && let Err(error) = self.kubelet.cluster.check(sender).await
-        {
+        if let Err(error) = self.kubelet.cluster.check(&job.cluster).await {
             // Without a result the server tries again, and after a restore the node may follow it by then.
             warn_once!((), error, "refusing a job on volumes");
             return;
@@ -80,7 +78,7 @@ impl VolumeJobs {
             earlier.cancel.cancel();
             earlier.ended.cancelled().await;
         }
-        job.now = job.now.and_then(|sent| sent.checked_add(received.elapsed()).ok());
+        job.now = job.now.checked_add(received.elapsed()).unwrap_or(job.now);
         let task = job.task.clone();
         if let Err(error) = self.supervise(job, from_server, to_server, &own.cancel).await {
             tracing::debug!(%error, "a job on volumes has lost its server");
@@ -220,7 +218,7 @@ mod tests {
         jobs.slots.lock().insert(task.slots().remove(0), earlier.clone());
 
         let (mut server, node) = tokio::io::duplex(4096);
-        let job = Job { task, limits: Default::default(), cluster: Some("spare".into()), now: None };
+        let job = Job { task, limits: Default::default(), cluster: "spare".into(), now: Default::default() };
         JobMessage::Start(job).write(&mut server).await.unwrap();
         jobs.run(node).await;
         assert!(JobMessage::read(&mut server).await.is_err() && !earlier.cancel.is_cancelled());

@@ -85,7 +85,7 @@ pub struct DataStamp {
     /// Only a standby copy has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counter: Option<CopyCounter>,
-    /// Only a standby copy has one, unless one of its two nodes runs version 0.5.0.
+    /// Only a standby copy has one, unless the disk of its original took no more writes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub point: Option<TimelinePoint>,
     /// The node keeps this itself, also when the directory gets another stamp. A move takes it along.
@@ -132,7 +132,7 @@ impl DataStamp {
         known.into_iter().chain(&self.missed).find(|point| self.lacks(point))
     }
 
-    /// The stamp as version 0.5.0 reads it.
+    /// The part of the stamp that follows from the volume's record.
     #[must_use]
     pub fn without_timeline(&self) -> Self {
         Self { point: None, timeline: Timeline::default(), missed: None, ..self.clone() }
@@ -167,7 +167,7 @@ mod tests {
 
         let confirmed = DataStamp { version: DataVersion::after([&first], "new", 0), ..DataStamp::default() };
         assert!(confirmed.following(&restored).lacks(&point));
-        assert!(!confirmed.lacks(&point), "version 0.5.0 has written the stamp");
+        assert!(!confirmed.lacks(&point), "its timeline begins with the later version");
 
         let chosen = DataVersion { since: 2, ..DataVersion::after([&first], "old", 2) };
         assert!(!DataStamp { version: chosen, ..DataStamp::default() }.following(&restored).lacks(&point));

@@ -27,7 +27,7 @@ pub struct TimelinePoint {
 }
 
 impl TimelinePoint {
-    /// Reads the point from the description of a backup. A node of version 0.5.0 adds none.
+    /// Reads the point from the description of a backup. Not every backup has one.
     pub fn read(description: &str) -> Option<Self> {
         json::from_value(json::from_str::<Value>(description).ok()?.get(POINT)?).ok()
     }
@@ -48,7 +48,7 @@ impl TimelinePoint {
 #[serde(rename_all = "camelCase", default)]
 pub struct Timeline {
     spans: Vec<(i64, i64)>,
-    /// The version with which it begins, unless that is the version of its stamp. Coracle 0.5.0 hands no timeline on.
+    /// The version with which it begins, unless that is the version of its stamp.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) first: Option<DataVersion>,
 }

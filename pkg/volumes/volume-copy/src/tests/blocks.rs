@@ -39,7 +39,7 @@ fn a_large_file_shows_the_instant_of_the_freeze_without_a_copy() {
                 assert_no_copy(&nodes);
             }
         };
-        nodes.unpack(nodes.save_for(SavePurpose::Backup { retention: 1, policy: None }, &pods).unwrap()).unwrap();
+        nodes.unpack(nodes.save_for(backup_keeping(Retention::Newest(1)), &pods).unwrap()).unwrap();
         assert_eq!(listing(&nodes.b.unpacked()), *frozen.lock(), "seed {seed}");
     }
 }

@@ -43,7 +43,7 @@ impl Nodes {
 
     fn back_up(&self) -> Timestamp {
         self.write_key_file();
-        self.save_for(SavePurpose::Backup { retention: 9, policy: None }, &drop).unwrap()
+        self.save_for(backup_keeping(Retention::Newest(9)), &drop).unwrap()
     }
 
     fn unpack_as(&self, task: UnpackTask) -> Result<Vec<String>> {

@@ -31,8 +31,7 @@ fn a_copy_that_fills_the_disk_of_its_repository_leaves_nothing_there() {
 fn a_year_of_backups_levels_off_and_costs_the_status_no_more() {
     let mut nodes = Nodes { hot_for: Duration::ZERO, ..Nodes::new() };
     let mut rng = StdRng::seed_from_u64(1);
-    let policy = BackupPolicy { retention: Retention::Thinned, ..BackupPolicy::default() };
-    let task = nodes.save_task(SavePurpose::Backup { retention: 0, policy: Some(policy.into()) });
+    let task = nodes.save_task(backup_keeping(Retention::Thinned));
     nodes.write_key_file();
 
     let mut costs = Vec::new();

@@ -34,8 +34,7 @@ impl Nodes {
 }
 
 fn backup() -> SavePurpose {
-    let policy = BackupPolicy { retention: Retention::Newest(1), ..BackupPolicy::default() };
-    SavePurpose::Backup { retention: 0, policy: Some(policy.into()) }
+    backup_keeping(Retention::Newest(1))
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(crate) fn missed_point<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume)
     own.missed_point(volume.record.reached.iter().chain(copied))
 }
 
-/// The newest standby copy that a directory which has gone back may lack. A node of version 0.5.0 keeps no point.
+/// The newest standby copy that a directory which has gone back may lack. A copy from a failing disk has no point.
 pub(crate) fn missed_standby<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<StandbyCopy<'a>> {
     let own = own_stamp(facts, volume)?;
     let may_lack = |copy: &DataStamp| match &copy.point {

@@ -1,7 +1,6 @@
 //! The changes of a volume's record that follow from the facts alone.
 
 use apimachinery::stored_time::is_in_future;
-use apimachinery::validation::is_dns1123_subdomain;
 use volume_api::data_report;
 use volume_api::inventory::DataRole;
 use volume_api::record::{Beginning, CompleteCopy, CopyState, DataFault, NodeLoss, OldDirectory, VolumeRecord};
@@ -65,10 +64,6 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdic
 }
 
 fn observe_standby(facts: &ClusterFacts, volume: &LocalVolume, record: &mut VolumeRecord) {
-    // Earlier versions have stored the annotation of a claim unchecked.
-    record.copies_on.retain(|node| is_dns1123_subdomain(node).is_empty());
-    record.standby_node.take_if(|node| !is_dns1123_subdomain(node).is_empty());
-
     let copies = facts.held(&volume.name).filter(|(_, held)| matches!(held.role, DataRole::Copy { .. }));
     record.copies_on.extend(copies.map(|(node, _)| node.to_owned()));
     if volume.standby_settings().is_none() {

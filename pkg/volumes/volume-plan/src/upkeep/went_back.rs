@@ -9,25 +9,17 @@ use crate::disks;
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 
-/// Empty while the volume waits for a person.
+/// Empty while the volume waits for a person. The node stops the pods that started before the verdict.
 pub fn next(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<Effect> {
     let own = disks::directory_on(facts, volume, &volume.node).and_then(|own| own.stamp.as_ref());
     let (Some(own), Some(newer)) = (own, &volume.record.newer_data) else { return Vec::new() };
     if *newer == NewerData::default() && volume.is_bound() {
         return go_on(volume, own);
     }
-
-    // A node stops the pods that started before the verdict, unless the image has brought back version 0.5.0. Nothing would
-    // replace a bare one.
-    let mut pods = facts.pods_of(volume);
-    pods.retain(|pod| pod.node == volume.node && pod.has_started && pod.has_controller && !pod.is_deleting);
-    let mut effects: Vec<_> = pods.into_iter().cloned().map(Effect::DeletePod).collect();
-
-    // A node of version 0.5.0 announces no run, and cannot keep the verdict.
-    if own.missed_point(None).is_none() && facts.nodes.get(&volume.node).is_some_and(|node| !node.run.is_empty()) {
-        effects.push(restamp(volume, DataStamp { missed: volume.record.reached.clone(), ..own.clone() }));
+    if own.missed_point(None).is_some() {
+        return Vec::new();
     }
-    effects
+    vec![restamp(volume, DataStamp { missed: volume.record.reached.clone(), ..own.clone() })]
 }
 
 fn restamp(volume: &LocalVolume, stamp: DataStamp) -> Effect {

@@ -272,7 +272,7 @@ impl GroupBackup<'_> {
 
         let is_watched = volumes.iter().any(|volume| volume.record.open_backup_request().is_some());
         let reports = if is_watched { REPORT_OFTEN } else { REPORT_RARELY };
-        let purpose = SavePurpose::Backup { retention: 0, policy: Some(self.policy.clone().into()) };
+        let purpose = SavePurpose::backup(self.policy.clone());
         let task = Task::Save(SaveTask { purpose, method: attempt.method, volumes: to_save });
         controller.run_job(NodeJob { volumes, node, task, files: FileRoute::Backups, reports }).await
     }

@@ -185,7 +185,7 @@ impl Administrator {
         k.run("-n kube-system delete secret coracle-volume-key")?;
         server.coracle(&format!("volume unlock --recovery-key {}", self.key))?;
 
-        // The steps of version 0.3.0, which `coracle recover` combines, must keep working.
+        // The single steps, which `coracle recover` combines, must keep working.
         server.coracle("volume restore -n shop --all")?;
         let data = directory(hosts, "data")?;
         ensure!(last_number(&data)? >= backed_up, "writes from before the backup are missing");

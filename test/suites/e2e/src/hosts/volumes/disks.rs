@@ -129,7 +129,7 @@ fn spare(hosts: &mut [Host]) -> anyhow::Result<()> {
     let said = until_event(&copy, "VolumeFailedDelete")?;
     ensure!(said.contains("but the node follows"), "{said}");
 
-    // Version 0.3.0 sends no ID.
+    // Controllers in a process of their own send no ID.
     let (root, name) = path.rsplit_once('/').context("no path")?;
     let answer = copy.run(&format!("delete --raw /api/v1/nodes/agent-1/proxy/localVolumes/{name}?path={root}"));
     ensure!(format!("{answer:?}").contains("Conflict"), "{answer:?}");

@@ -70,11 +70,8 @@ fn restore(hosts: &[Host], program: &Path, word: &str) -> anyhow::Result<()> {
     volume(hosts, program, "backup --all")?;
     app.write("mistake")?;
 
-    // A server of 0.4.0 takes the other claim along, unless the command forbids that.
-    if program == binary().as_path() {
-        volume(hosts, program, "restore data-db-0 --replace")?;
-        app.expect(&format!("{word} mistake"))?;
-    }
+    volume(hosts, program, "restore data-db-0 --replace")?;
+    app.expect(&format!("{word} mistake"))?;
 
     volume(hosts, program, "restore data-db-0 log-db-0 --replace")?;
     app.expect(&format!("{word} {word}"))?;
