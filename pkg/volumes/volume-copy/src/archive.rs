@@ -73,9 +73,6 @@ impl ArchiveRun {
         let mut parents = ParentOptions::default();
         parents.force = earlier.is_empty();
         parents.parents.extend(earlier.iter().map(|parent| parent.id.to_hex().to_string()));
-        // In rustic 0.13 this option works the other way round. Without it, two directories that swap their names can
-        // swap their files' contents in the copy. A test guards this.
-        parents.ignore_inode = true;
         let options = BackupOptions::default().parent_opts(parents).no_scan(true);
         let snapshot = SnapshotFile {
             time: self.time.to_zoned(TimeZone::UTC),

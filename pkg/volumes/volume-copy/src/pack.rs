@@ -15,6 +15,8 @@ const FRAME_BYTES: u64 = 36;
 /// Keeps a new index file small.
 pub(crate) const INDEX_BLOBS_MAX: usize = 20_000;
 
+/// It leaves out rustic's list `packs_to_recover`, from which nothing can read. Those packs count as having no entry, so
+/// [`crate::mend`] gives them an ordinary one before each backup and restore.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct IndexDocument {

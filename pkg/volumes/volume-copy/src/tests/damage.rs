@@ -142,3 +142,21 @@ fn a_standby_copy_outlives_the_packs_of_its_repository() {
         nodes.assert_restores(nodes.save());
     }
 }
+
+#[test]
+fn packs_that_a_prune_has_taken_back_from_deletion_can_be_read() {
+    let nodes = Nodes::with_files(&["db"]);
+    let time = nodes.back_up();
+    let repository = nodes.repository();
+    let snapshot = repository.snapshot(time).unwrap();
+    let options = rustic_core::PruneOptions::default();
+
+    repository.forget(&snapshot).unwrap();
+    repository.prune(&options).unwrap();
+    repository.commit(snapshot).unwrap();
+    repository.prune(&options).unwrap();
+    nodes.assert_restores(time);
+
+    nodes.assert_restores(nodes.back_up());
+    nodes.assert_restores(time);
+}

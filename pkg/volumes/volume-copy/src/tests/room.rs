@@ -50,7 +50,7 @@ fn a_year_of_backups_levels_off_and_costs_the_status_no_more() {
         costs.push((requests, stored.len(), stored.iter().map(|file| file.metadata().unwrap().len()).sum::<u64>()));
 
         // The delay of the deletions follows the machine's clock. It has passed by the next backup.
-        nodes.repository().prune(&rustic_core::PruneOptions::default().keep_delete(jiff::Span::new())).unwrap();
+        nodes.repository().prune(&rustic_core::PruneOptions::default().keep_marked(jiff::Span::new())).unwrap();
     }
 
     println!("Requests, files and bytes: {costs:?}");
