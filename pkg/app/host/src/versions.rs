@@ -15,7 +15,7 @@ pub fn old_kernel() -> Option<String> {
 
 /// The same for an installed nft.
 pub fn old_nft() -> Option<String> {
-    let output = cni::program::answer("nft", &["--version"])?;
+    let output = component_base::programs::answer("nft", &["--version"])?;
     let version = output.split_whitespace().nth(1)?.strip_prefix('v')?;
     let problem =
         || format!("nft {version} is too old: install nft {NFT_MIN} or later, or use the full archive, which has one");

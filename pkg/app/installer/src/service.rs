@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use cni::program::answer;
 use component_base::programs;
+use component_base::programs::answer;
 use config::environment_file::EnvironmentFormat;
 use config::openrc;
 

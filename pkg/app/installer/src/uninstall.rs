@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use cni::program::answer;
 use component_base::cleanup::{Unmount, remove_tree, unmount_below};
+use component_base::programs::answer;
 use component_base::{durable, mountinfo, programs};
 use migrations::K3S_FILES;
 

@@ -1,10 +1,11 @@
-//! The one search for other programs: those of the full archive first, then PATH, then the directories that PATH lacks in a
+//! Finds and runs other programs. The search takes those of the full archive first, then PATH, then the directories that PATH lacks in a
 //! service or after `su`.
 
 use std::ffi::{OsStr, OsString};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 const USUAL_DIRECTORIES: [&str; 8] = [
     "/usr/local/sbin",
@@ -64,9 +65,53 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     Command::new(find(&program).unwrap_or_else(|| program.as_ref().into()))
 }
 
+/// The output of a program; `None` if it is missing or fails.
+pub fn answer(program: &str, arguments: &[&str]) -> Option<String> {
+    output(program, arguments).ok()
+}
+
+/// The output of a program. An error names the command and says how it has ended.
+pub fn output(program: &str, arguments: &[&str]) -> io::Result<String> {
+    let line = format!("`{program} {}`", arguments.join(" "));
+    let ran = command(program).args(arguments).stdin(Stdio::null()).output();
+    let output = ran.map_err(|error| io::Error::new(error.kind(), format!("cannot run {line}: {error}")))?;
+    if !output.status.success() {
+        let message = String::from_utf8_lossy(&output.stderr);
+        let reason = message.lines().next().unwrap_or("it printed no reason");
+        return Err(io::Error::other(format!("{line} has ended with {}: {reason}", output.status)));
+    }
+    Ok(String::from_utf8_lossy_owned(output.stdout))
+}
+
+/// Runs a program with this standard input. If it fails, the error has its message.
+pub fn feed(program: &str, arguments: &[&str], input: &str) -> io::Result<()> {
+    let mut command = command(program);
+    let mut child =
+        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    // If the program exits early, its own message says more than the broken pipe.
+    let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input.as_bytes()));
+    let output = child.wait_with_output()?;
+    if output.status.success() {
+        written
+    } else {
+        Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
+    }
+}
+
+/// Makes a text one word for the shell. No program can receive a zero byte, so that is written out.
+pub fn shell_word(text: &str) -> String {
+    shlex::try_quote(&text.replace('\0', r"\0")).map_or_default(String::from)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_program_that_a_signal_ends_has_no_output() {
+        let error = output("sh", &["-c", "echo table; kill -KILL $$"]).unwrap_err();
+        assert!(error.to_string().contains("has ended with signal: 9"), "{error}");
+    }
 
     #[test]
     fn programs_in_a_directory_that_anybody_can_change_are_not_taken() {

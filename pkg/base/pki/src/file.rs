@@ -10,9 +10,9 @@ use rustls::pki_types::CertificateDer;
 
 use crate::error::Error;
 
-/// Encodes PEM, with 64 characters per line.
-pub fn to_pem(label: &'static str, der: &[u8]) -> String {
-    pem::encode_string(label, LineEnding::LF, der).expect("only a label can be wrong, and ours are constants")
+/// Encodes PEM, with 64 characters per line. A label that RFC 7468 forbids gives no text.
+pub fn to_pem(label: &str, der: &[u8]) -> String {
+    pem::encode_string(label, LineEnding::LF, der).unwrap_or_default()
 }
 
 pub(crate) fn certificates_pem(certs: &[CertificateDer<'_>]) -> String {

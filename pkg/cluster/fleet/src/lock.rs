@@ -4,13 +4,14 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use component_base::programs::shell_word;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines, Take};
 use tokio::process::{Child, ChildStdout};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::Error;
-use crate::ssh::{OUTPUT_BYTES_MAX, SshLogin, quote};
+use crate::ssh::{OUTPUT_BYTES_MAX, SshLogin};
 
 const FILE: &str = "/run/coracle-cluster.lock";
 /// The holder ends after this time without a heartbeat.
@@ -42,7 +43,7 @@ pub(crate) struct MachineLocks {
 
 impl MachineLocks {
     pub async fn take(&mut self, login: &SshLogin) -> Result<(), Error> {
-        let line = format!("sh -c {}", quote(&holder(FILE, SILENCE_MAX)));
+        let line = format!("sh -c {}", shell_word(&holder(FILE, SILENCE_MAX)));
         self.hold(login, login.start_as_root(&line, Stdio::piped()).await?).await
     }
 

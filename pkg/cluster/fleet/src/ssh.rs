@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, LazyLock};
 
+use component_base::programs::shell_word;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
@@ -70,11 +71,6 @@ enum SshPurpose<'a> {
     Tunnel(&'a str),
 }
 
-/// Makes a text one word for the shell.
-pub(crate) fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 impl SshLogin {
     /// Equal for two logins on the same machine.
     pub fn place(&self) -> (String, u16) {
@@ -114,7 +110,7 @@ impl SshLogin {
     /// Starts a command line as root, whatever the user's shell is.
     pub async fn start_as_root(&self, line: &str, input: Stdio) -> Result<Child, Error> {
         let line = format!("echo {} >&2; [ $(id -u) = 0 ] || exec sudo -n {line}; exec {line}", BEGIN.trim());
-        self.start(&self.socket().await?, SshPurpose::Command(&format!("sh -c {}", quote(&line))), input)
+        self.start(&self.socket().await?, SshPurpose::Command(&format!("sh -c {}", shell_word(&line))), input)
     }
 
     /// Runs a command again on a new connection if the old one breaks, so the command must be safe to repeat.
@@ -136,7 +132,7 @@ impl SshLogin {
 
     /// Returns the output of a function.
     pub async fn call(&self, function: &str, arguments: &[&str]) -> Result<String, Error> {
-        let arguments: Vec<String> = arguments.iter().map(|argument| quote(argument)).collect();
+        let arguments: Vec<String> = arguments.iter().map(|argument| shell_word(argument)).collect();
         // The shell reads a block to its end first, so it never runs half of a script.
         let script = format!(
             "{{\n{FUNCTIONS}\nprintf %s '{BEGIN}'\n{function} {}\nprintf %s '{END}'\n}} </dev/null\n",
@@ -158,7 +154,7 @@ impl SshLogin {
     pub async fn stage(&self, archive: &Path) -> Result<(), Error> {
         let staging = self.repeating(async || {
             let file = std::fs::File::open(archive).map_err(Error::file(archive))?;
-            self.finish(self.start_as_root(&format!("sh -c {}", quote(STAGE)), file.into()).await?).await
+            self.finish(self.start_as_root(&format!("sh -c {}", shell_word(STAGE)), file.into()).await?).await
         });
         staging.await.map(drop)
     }
@@ -219,7 +215,7 @@ mod tests {
     #[test]
     fn a_value_stays_text_in_the_shell() {
         for text in ["", "a b", "it's", "$(echo no) `echo no` $HOME", "a\nb\\", "'; echo no; '", "*"] {
-            let script = format!("printf %s {}", quote(text));
+            let script = format!("printf %s {}", shell_word(text));
             let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout), text);
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use families::Family;
 
-use crate::{Error, program, sysctl};
+use crate::{Error, sysctl};
 
 /// The name of the setting below `/proc/sys`.
 pub fn setting(family: Family) -> &'static str {
@@ -22,7 +22,7 @@ pub fn is_on(family: Family) -> Option<bool> {
 
 pub fn turn_on(family: Family) -> Result<(), Error> {
     if is_on(family).is_none() {
-        program::answer("modprobe", &["br_netfilter"]);
+        component_base::programs::answer("modprobe", &["br_netfilter"]);
     }
     sysctl::set(setting(family), "1")
 }

@@ -29,7 +29,6 @@ pub mod plugin;
 mod pod_link;
 pub mod pool;
 pub mod probe;
-pub mod program;
 mod result;
 mod ruleset;
 mod sysctl;

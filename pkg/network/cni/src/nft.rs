@@ -2,8 +2,9 @@
 
 use std::io::ErrorKind;
 
+use component_base::programs::feed;
+
 use crate::Error;
-use crate::program::feed;
 
 /// Applies a script atomically.
 pub fn apply(script: &str) -> Result<(), Error> {

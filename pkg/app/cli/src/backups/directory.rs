@@ -10,12 +10,12 @@ use anyhow::{Context as _, bail, ensure};
 use backup::disk::SnapshotDisk;
 use client::{Api, raw};
 use cluster_settings::{SettingValue, SettingsChange, SettingsReport};
+use component_base::programs::shell_word;
 use config::backups::{BackupNowOptions, SetupOptions};
 use config::joining::AdminOptions;
 use config::recovery_file::SECRETS_KEYS;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Patch, PatchParams};
-use recovery::plan::objects::shell_word;
 use serde_json::json;
 use volume_api::keys;
 

@@ -10,6 +10,7 @@ use admin_api::store::{StoreMember, StoreReport};
 use anyhow::{Context as _, anyhow, ensure};
 use apimachinery::text::read_settings;
 use backup_coverage::{BucketEndpoint, InnerBucket};
+use component_base::programs::shell_word;
 use config::backups::{BackupNowOptions, SetupOptions};
 use config::bucket_choice::{self, ACCESS_KEY, SECRET_KEY, SESSION_TOKEN};
 use config::cluster_wide::RULES;
@@ -19,7 +20,6 @@ use config::recovery_file::{self, AUTHORITY, RecoveryFile, RecoverySettings, SEC
 use jiff::Timestamp;
 use join::protocol::ClusterInfoResponse;
 use offsite::MoveNote;
-use recovery::plan::objects::shell_word;
 
 use super::key_file::KeyFile;
 use super::now;

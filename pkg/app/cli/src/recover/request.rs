@@ -13,6 +13,7 @@ use backup::replay::MissingHistory;
 use backup_coverage::unfinished::CURRENT;
 use clap::error::ErrorKind;
 use client::raw;
+use component_base::programs::shell_word;
 use config::joining::AdminOptions;
 use config::offsite::{RestorePoint, read_recovery_key};
 use config::recover::RecoverOptions;
@@ -20,7 +21,7 @@ use import::ClusterApi;
 use jiff::Timestamp;
 use offsite::timelines::TimelineId;
 use recovery::facts::states::{self, SavedState};
-use recovery::plan::objects::{CLAIM, ObjectName, shell_word};
+use recovery::plan::objects::{CLAIM, ObjectName};
 use recovery::{RecoveryContext, RunningCluster};
 
 use super::report::TerminalObserver;

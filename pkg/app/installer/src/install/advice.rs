@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use cni::firewall::{PortAccess, port_access};
-use cni::program::answer;
 use component_base::programs;
+use component_base::programs::answer;
 use families::Family;
 
 use super::checks::FutureService;

@@ -3,8 +3,7 @@
 use std::process::Command;
 
 use anyhow::{bail, ensure};
-use cni::program::answer;
-use component_base::programs::{self, is_installed};
+use component_base::programs::{self, answer, is_installed};
 
 use super::checks::FutureService;
 use super::{Installation, say};

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use cni::program::answer;
+use component_base::programs::answer;
 
 use super::archive::Version;
 use super::checks::FutureService;

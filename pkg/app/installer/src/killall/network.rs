@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use anyhow::Context as _;
-use cni::program::answer;
+use component_base::programs::answer;
 use families::Family;
 use netlink::{Link, Netlink};
 

@@ -4,8 +4,8 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use cni::program::answer;
 use component_base::cleanup::{Unmount, unmount_below};
+use component_base::programs::answer;
 use rustix::process::Signal;
 use serde_json::Value;
 

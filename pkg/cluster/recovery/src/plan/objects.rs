@@ -8,6 +8,7 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
 use backup_coverage::unfinished::{APPLICATION_MARK, NAMESPACE_MARK};
 use backup_coverage::{RunningWorkload, WorkloadName};
+use component_base::programs::shell_word;
 use export::{Omission, SavedObject, built_in_kind};
 use import::switch;
 use jiff::Timestamp;
@@ -135,14 +136,6 @@ impl fmt::Display for ObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.kind, self.name)
     }
-}
-
-/// The name of a Role may have any character, and the administrator pastes the commands.
-pub fn shell_word(text: &str) -> String {
-    if text.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_./:".contains(sign)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 pub fn group_of(object: &Value) -> &str {

@@ -1,6 +1,7 @@
 //! Finds the goal for the applications that the user has named.
 
 use client::ObjectKey;
+use component_base::programs::shell_word;
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use volume_api::volume_operation::DataSource;
@@ -20,7 +21,7 @@ use crate::plan::data::{DataTarget, id_at};
 use crate::plan::goal::UndoGoal;
 use crate::plan::history::ChangeScope;
 use crate::plan::objects::{
-    CLAIM, NAMESPACE, ObjectName, ObjectSet, StatePoint, command_for, listed, operator_of, shell_word, uses_claim,
+    CLAIM, NAMESPACE, ObjectName, ObjectSet, StatePoint, command_for, listed, operator_of, uses_claim,
 };
 
 pub struct UndoRequest {

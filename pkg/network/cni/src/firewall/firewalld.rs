@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use component_base::programs::answer;
 use families::PerFamily;
 use ipnet::IpNet;
 
 use super::rules::{Condition, InputFilter, Owner, Values};
-use crate::program::answer;
 
 /// Adds the pod ranges to the zone `trusted`, both now and permanently, and records them in `note`. Returns whether
 /// firewalld runs.

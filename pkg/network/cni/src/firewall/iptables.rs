@@ -3,11 +3,11 @@
 
 use std::io::{self, ErrorKind};
 
+use component_base::programs::{feed, output};
 use families::Family;
 use ipnet::IpNet;
 
 use super::hook::{Hooks, JUMPS_MAX, Opening, PacketEnd};
-use crate::program::{feed, output};
 
 /// It marks our rules.
 const COMMENT: &str = "coracle pods";

@@ -2,11 +2,11 @@
 
 use std::io;
 
+use component_base::programs::{answer, output};
 use families::HasFamily as _;
 use ipnet::IpNet;
 
 use super::hook::{FROM_PODS, Hooks, JUMPS_MAX, Opening, PacketEnd, TO_PODS};
-use crate::program::{answer, output};
 
 pub const FIREWALLD: &str = "inet firewalld";
 

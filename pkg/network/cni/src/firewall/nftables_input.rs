@@ -6,6 +6,7 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use apimachinery::json;
+use component_base::programs::output;
 use families::{Family, parse_range};
 use ipnet::IpNet;
 use serde::Deserialize;
@@ -13,7 +14,6 @@ use serde_json::Value;
 
 use super::nftables::FIREWALLD;
 use super::rules::{Action, Condition, InputFilter, Owner, Rule, Values, networks_between, protocol_named};
-use crate::program::output;
 
 /// A larger set is a block list, whose copy would take long at each of its changes.
 const ELEMENTS_MAX: usize = 4096;

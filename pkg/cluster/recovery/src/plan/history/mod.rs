@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use apimachinery::meta::ObjectExt as _;
 use backup_coverage::unfinished::{NAMESPACE_MARK, command_of};
+use component_base::programs::shell_word;
 use export::{SavedObject, controller_of};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -16,7 +17,7 @@ use self::change::is_removed;
 pub use self::change::{ApplicationChange, ChangeKind};
 use super::application::Application;
 use super::helm;
-use super::objects::{NAMESPACE, ObjectName, ObjectSet, StatePoint, operator_of, shell_word, substance};
+use super::objects::{NAMESPACE, ObjectName, ObjectSet, StatePoint, operator_of, substance};
 
 const CHANGES_OF_ONE_MAX: usize = 20;
 const CHANGES_MAX: usize = 1000;
