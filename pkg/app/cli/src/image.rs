@@ -135,11 +135,9 @@ async fn list(remote: &RemoteRuntime) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for image in remote.list_images().await? {
         let id: String = image.id.trim_start_matches("sha256:").chars().take(12).collect();
-        rows.extend(names_of(&image).into_iter().map(|name| (name, id.clone(), format_size(image.size))));
+        rows.extend(names_of(&image).into_iter().map(|name| [name, id.clone(), format_size(image.size)]));
     }
     rows.sort();
-    rows.insert(0, ("NAME".to_owned(), "ID".to_owned(), "SIZE".to_owned()));
-    let width = rows.iter().map(|row| row.0.len()).max().unwrap_or(0);
-    rows.iter().for_each(|(name, id, size)| println!("{name:<width$}  {id:<12}  {size:>10}"));
+    crate::output::print_table(["NAME", "ID", "SIZE"], rows.into_iter());
     Ok(())
 }

@@ -195,15 +195,11 @@ async fn perform(admin: &AdminOptions, operation: Operation) -> anyhow::Result<(
 
 /// Prints a table with the rows of each server.
 fn print_servers(report: &Report, head: [&str; 3], rows: impl Fn(&ServerReport) -> Vec<[String; 3]>) {
-    let mut table = vec![["SERVER", head[0], head[1], head[2]].map(str::to_owned)];
+    let mut table = Vec::new();
     for (name, server) in report.servers.iter().filter_map(|(name, server)| Some((name, server.as_ref().ok()?))) {
         table.extend(rows(server).into_iter().map(|[a, b, c]| [name.clone(), a, b, c]));
     }
-    let width = |column: usize| table.iter().map(|row| row[column].len()).max().unwrap_or(0) + 3;
-    let first = width(0);
-    let second = width(1);
-    let third = width(2);
-    table.iter().for_each(|[a, b, c, d]| println!("{a:first$}{b:second$}{c:third$}{d}"));
+    crate::output::print_table(["SERVER", head[0], head[1], head[2]], table.into_iter());
 }
 
 /// Prints a list with the fields of each server, or with its error.

@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::OnceLock;
 
 pub use component_base::logging::printable;
+use tabwriter::TabWriter;
 
 macro_rules! print {
     ($($text:tt)*) => { $crate::output::to_stdout(format_args!($($text)*)) };
@@ -66,13 +67,29 @@ pub fn check() -> anyhow::Result<()> {
     FIRST_ERROR.get().map_or(Ok(()), |error| anyhow::bail!("cannot write the output: {error}"))
 }
 
-/// Columns of equal width, the last one without padding.
 pub fn print_table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) {
-    let rows = rows.map(|row| row.map(|cell| printable(&cell)));
-    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
-    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    for row in rows {
-        let line: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect();
-        println!("{}", line.trim_end());
+    print!("{}", table(head, rows));
+}
+
+/// Columns of equal width, the last one without padding.
+pub fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut aligned = Vec::new();
+    let mut writer = TabWriter::new(&mut aligned);
+    // Writing to memory cannot fail.
+    for row in std::iter::once(head.map(str::to_owned)).chain(rows) {
+        let _ = writeln!(writer, "{}", row.map(|cell| printable(&cell)).join("\t"));
+    }
+    let _ = writer.flush();
+    String::from_utf8_lossy(&aligned).lines().map(|line| line.trim_end().to_owned() + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wide_characters_and_tabs_leave_the_columns_aligned() {
+        let rows = [["日本", "a"], ["a\tb", ""]].map(|row| row.map(str::to_owned));
+        assert_eq!(table(["NAME", "X"], rows.into_iter()), "NAME  X\n日本  a\na\\tb\n");
     }
 }

@@ -2,8 +2,6 @@
 
 use std::io::IsTerminal as _;
 
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-
 /// Whether a person would see a question, and could answer it.
 pub fn is_at_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
@@ -31,15 +29,8 @@ fn answer_to(prompt: &str) -> Option<String> {
 
 /// The terminal does not show the answer.
 pub fn ask_for_secret(prompt: &str) -> Option<String> {
-    let usual = tcgetattr(std::io::stdin()).ok()?;
-    let mut silent = usual.clone();
-    silent.local_modes.remove(LocalModes::ECHO);
-    silent.local_modes.insert(LocalModes::ECHONL);
-
-    tcsetattr(std::io::stdin(), OptionalActions::Now, &silent).ok()?;
-    let answer = ask_for_text(prompt);
-    tcsetattr(std::io::stdin(), OptionalActions::Now, &usual).ok()?;
-    answer
+    let answer = std::io::stdin().is_terminal().then(|| rpassword::prompt_password(format!("{prompt} ")))?;
+    Some(answer.ok()?.trim().to_owned())
 }
 
 /// `None` without a terminal.

@@ -299,14 +299,11 @@ async fn follow(
 }
 
 fn table(all: &[ListedSnapshot]) -> String {
-    let width = all.iter().map(|listed| listed.name.len()).max().unwrap_or(0).max(24);
-    let mut table = format!("{:<width$} {:>12} {:<20} REVISION\n", "NAME", "SIZE", "CREATED");
-    for ListedSnapshot { name, size, header, problem } in all {
+    let row = |ListedSnapshot { name, size, header, problem }: &ListedSnapshot| {
         let revision = problem.clone().unwrap_or_else(|| header.revision.to_string());
-        // Writing to a String cannot fail.
-        let _ = writeln!(table, "{name:<width$} {size:>12} {:<20} {revision}", format_time(header.created));
-    }
-    table
+        [name.clone(), size.to_string(), format_time(header.created), revision]
+    };
+    crate::output::table(["NAME", "SIZE", "CREATED", "REVISION"], all.iter().map(row))
 }
 
 #[cfg(test)]
