@@ -94,7 +94,7 @@ impl ServerDirectory {
     /// Removes everything that a join has written.
     pub(crate) fn clear(&self) -> std::io::Result<()> {
         for path in [&self.0, &self.draft()] {
-            let removed = if mounted::stays_in_place(path) { mounted::vacate(path) } else { remove_tree(path) };
+            let removed = if mounted::stays_in_place(path)? { mounted::vacate(path) } else { remove_tree(path) };
             match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
                 _ => {}
@@ -118,7 +118,8 @@ impl ServerDirectory {
         std::fs::create_dir_all(&draft).map_err(|cause| StartError::file(&draft, cause))?;
         durable::write_private(&draft.join(MARK), b"")?;
         fill(&draft)?;
-        let put = if mounted::stays_in_place(&self.0) { mounted::replace } else { durable::rename };
+        let stays = mounted::stays_in_place(&self.0).map_err(|cause| StartError::file(&self.0, cause))?;
+        let put = if stays { mounted::replace } else { durable::rename };
         put(&draft, &self.0).map_err(|cause| StartError::file(&self.0, cause))
     }
 }

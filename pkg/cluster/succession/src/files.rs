@@ -10,10 +10,10 @@ use serde::de::DeserializeOwned;
 use crate::error::Error;
 
 pub fn read<T: DeserializeOwned>(file: &Path) -> Result<Option<T>, Error> {
-    if !file.exists() {
-        return Ok(None);
-    }
-    let text = std::fs::read(file).map_err(|cause| Error::file(file, cause))?;
+    let text = match std::fs::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        text => text.map_err(|cause| Error::file(file, cause))?,
+    };
     apimachinery::json::from_slice(&text).map(Some).map_err(|cause| Error::file(file, cause))
 }
 

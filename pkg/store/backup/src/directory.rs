@@ -132,12 +132,20 @@ pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Error> {
 pub fn list(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
     let mut all = Vec::new();
     for name in names(directory)? {
-        if !name.starts_with('.') && directory.join(&name).is_file() {
+        if !name.starts_with('.') && is_file(&directory.join(&name))? {
             all.extend(look(directory, name)?);
         }
     }
     sort_snapshots(&mut all, Timestamp::now().as_second());
     Ok(all)
+}
+
+/// A snapshot that cannot be read must not vanish from the list, or an older one would count as the newest.
+fn is_file(path: &Path) -> Result<bool, Error> {
+    match path.metadata() {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        found => Ok(found.map_err(Error::io(path))?.is_file()),
+    }
 }
 
 fn look(directory: &Path, name: String) -> Result<Option<ListedSnapshot>, Error> {

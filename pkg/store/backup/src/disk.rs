@@ -4,6 +4,7 @@
 //! be lost with the machine. So the server leaves a mark in the directory, and notes in its data directory that it has.
 
 use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
@@ -73,13 +74,18 @@ impl SnapshotDisk {
         [Path::new("/"), self.data_dir.as_path()].map(device_of).contains(&device_of(&self.directory))
     }
 
-    fn marked(&self) -> Option<MarkedDirectory> {
-        apimachinery::json::from_slice(&fs::read(self.data_dir.join(NOTE)).ok()?).ok()
+    fn marked(&self) -> Result<Option<MarkedDirectory>, Error> {
+        let file = self.data_dir.join(NOTE);
+        let text = match fs::read(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            text => text.map_err(Error::io(&file))?,
+        };
+        apimachinery::json::from_slice(&text).map(Some).map_err(|error| Error::io(&file)(error.into()))
     }
 
     /// Fails if the server has used the directory, and its disk is gone. Changes nothing.
     pub fn check(&self) -> Result<(), Error> {
-        let Some(marked) = self.marked().filter(|marked| marked.path == self.directory) else { return Ok(()) };
+        let Some(marked) = self.marked()?.filter(|marked| marked.path == self.directory) else { return Ok(()) };
         let has_mark = self.directory.join(MARK).exists();
         let has_snapshots = !has_mark && has_snapshots(&self.directory);
         match is_mounted(marked.is_on_system_disk, self.is_on_system_disk(), has_mark, has_snapshots) {
@@ -89,9 +95,9 @@ impl SnapshotDisk {
     }
 
     /// Whether the directory had a disk of its own, and is only a mount point now.
-    pub fn has_lost_its_disk(&self) -> bool {
-        self.marked().is_some_and(|marked| marked.path == self.directory && !marked.is_on_system_disk)
-            && self.is_on_system_disk()
+    pub fn has_lost_its_disk(&self) -> Result<bool, Error> {
+        let had_disk = self.marked()?.is_some_and(|marked| marked.path == self.directory && !marked.is_on_system_disk);
+        Ok(had_disk && self.is_on_system_disk())
     }
 
     /// Call it before each write to the directory.
@@ -116,7 +122,7 @@ impl SnapshotDisk {
 
     /// Takes over from a version that left no marks. `has_had_backups` says that the directory cannot be a new one.
     pub fn adopt(&self, has_had_backups: bool) -> Result<(), Error> {
-        match self.marked() {
+        match self.marked()? {
             Some(_) => Ok(()),
             None if has_snapshots(&self.directory) => self.mark(),
             None if has_had_backups && self.is_on_system_disk() => self.note(),
@@ -126,7 +132,7 @@ impl SnapshotDisk {
 
     fn note(&self) -> Result<(), Error> {
         let marked = MarkedDirectory { path: self.directory.clone(), is_on_system_disk: self.is_on_system_disk() };
-        if self.marked().as_ref() == Some(&marked) {
+        if self.marked()?.as_ref() == Some(&marked) {
             return Ok(());
         }
 
@@ -155,6 +161,14 @@ mod tests {
         disk.prepare().unwrap();
 
         SnapshotDisk::new(&away, root.path()).prepare().expect("another setting names a new directory");
+    }
+
+    #[test]
+    fn a_note_that_cannot_be_read_allows_no_new_directory() {
+        let root = tempfile::tempdir().unwrap();
+        let disk = SnapshotDisk::new(&root.path().join("usb"), root.path());
+        fs::write(root.path().join(NOTE), "{").unwrap();
+        assert!(disk.prepare().unwrap_err().to_string().contains(NOTE) && !disk.directory().exists());
     }
 
     #[test]

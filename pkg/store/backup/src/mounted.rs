@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use component_base::cleanup::remove_tree;
-use component_base::durable;
+use component_base::{durable, files};
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use crate::Error;
@@ -36,14 +36,14 @@ fn has_mount(directory: &Path) -> bool {
 }
 
 /// The user's files and directories in a server's directory.
-pub fn user_files(directory: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.filter(|path| is_of_user(path) && (is_mount(path) || !is_empty_directory(path))).collect()
+pub fn user_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let paths = files::entries(directory)?.into_iter().map(|entry| entry.path());
+    Ok(paths.filter(|path| is_of_user(path) && (is_mount(path) || !is_empty_directory(path))).collect())
 }
 
 /// Whether only the contents of the directory can be replaced.
-pub fn stays_in_place(directory: &Path) -> bool {
-    has_mount(directory) || !user_files(directory).is_empty() || is_vacant(directory)
+pub fn stays_in_place(directory: &Path) -> io::Result<bool> {
+    Ok(has_mount(directory) || !user_files(directory)?.is_empty() || is_vacant(directory))
 }
 
 /// Whether the directory exists only for the user's files, or for a mount point without data.
@@ -82,11 +82,13 @@ pub fn vacate(current: &Path) -> io::Result<()> {
 pub fn resume(data_dir: &Path) -> Result<(), Error> {
     let db = data_dir.join("server/db");
     for current in [&db, &data_dir.join("server")] {
-        if !current.with_extension("ready").exists() {
+        let ready = current.with_extension("ready");
+        if !ready.try_exists().map_err(Error::io(&ready))? {
             continue;
         }
 
-        let lock = File::open(db.join(LOCK)).ok();
+        let lock = db.join(LOCK);
+        let lock = files::optional(&lock, File::open(&lock)).map_err(Error::io(&db))?;
         if lock.as_ref().is_some_and(|lock| lock.try_lock().is_err()) {
             return Err(raft::OpenError::Locked { path: db.clone(), owner: "another process".to_owned() }.into());
         }

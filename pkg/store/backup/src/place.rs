@@ -36,7 +36,7 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
         sync(parent).map_err(Error::io(parent))?;
         return Ok(None);
     }
-    if mounted::stays_in_place(current) {
+    if mounted::stays_in_place(current).map_err(Error::io(current))? {
         let aside = if unused || mounted::is_vacant(current) { None } else { Some(copy_aside(current, now)?) };
         mounted::replace(new, current).map_err(Error::io(current))?;
         return aside.map(|aside| keep_alone(current, aside)).transpose();
@@ -67,7 +67,7 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
 
 /// Moves a directory to a free name beside it, and removes older ones that were kept.
 pub(crate) fn move_aside(current: &Path, now: u64) -> Result<ReplacedDataDir, Error> {
-    if mounted::stays_in_place(current) {
+    if mounted::stays_in_place(current).map_err(Error::io(current))? {
         let aside = copy_aside(current, now)?;
         mounted::vacate(current).map_err(Error::io(current))?;
         return keep_alone(current, aside);

@@ -104,7 +104,7 @@ pub fn restore(
 fn lock_for_move(server: &Path) -> Result<Option<raft::DataDirectory>, Error> {
     let db = server.join("db");
     mounted::prepare_new_disk(&db).map_err(Error::io(&db))?;
-    Ok(db.exists().then(|| raft::DataDirectory::open(&db)).transpose()?)
+    Ok(db.try_exists().map_err(Error::io(&db))?.then(|| raft::DataDirectory::open(&db)).transpose()?)
 }
 
 /// Builds a server's directory from a snapshot.

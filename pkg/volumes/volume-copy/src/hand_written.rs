@@ -123,7 +123,7 @@ impl FillRecord {
         for entry in fs::read_dir(from)? {
             let entry = entry?;
             let name = entry.file_name();
-            if !to.join(&name).exists() {
+            if unless_missing(to.join(&name).symlink_metadata())?.is_none() {
                 entries.push((name, entry.metadata()?.ino()));
             }
         }
@@ -176,7 +176,7 @@ pub(crate) fn fill(location: &VolumeLocation, time: Timestamp, id: &str) -> Resu
     let (from, to) = (inside(location).unpacked(), location.path());
     let mut fill = match FillRecord::read(location)?.filter(|fill| fill.id == id) {
         Some(fill) if fill.is_whole => return remove_inner_copy(location),
-        _ if UnpackedState::read(&inside(location)).complete != Some(time) => return Err(Error::NoCopy(time)),
+        _ if UnpackedState::complete_in(&inside(location))? != Some(time) => return Err(Error::NoCopy(time)),
         Some(begun) => begun,
         None => {
             require_fillable(location)?;

@@ -69,7 +69,7 @@ pub fn live(location: &VolumeLocation) -> io::Result<Option<FoundData>> {
 
 fn copy(location: &VolumeLocation) -> io::Result<Option<FoundData>> {
     let file = DataPlace::copy(location).read()?;
-    let unpacked = UnpackedState::read(location).complete;
+    let unpacked = UnpackedState::read(location)?.complete;
     let Some(time) = file.as_ref().map(|file| file.time).or(unpacked) else { return Ok(None) };
 
     let is_empty = unpacked == Some(time) && emptiness(&location.unpacked())? == Some(true);
@@ -127,7 +127,7 @@ fn discover(root: &Path) -> io::Result<BTreeMap<String, VolumeLocation>> {
 /// Whether the volume has had data here, even if that is gone.
 pub fn has_traces(location: &VolumeLocation) -> io::Result<bool> {
     let held = list(&location.root, std::slice::from_ref(location), false)?;
-    Ok(!held.is_empty() || DataPlace::live(location).file.exists())
+    Ok(!held.is_empty() || DataPlace::live(location).has_file()?)
 }
 
 /// The volumes whose stamped directories are at or below this path.

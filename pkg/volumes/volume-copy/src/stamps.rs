@@ -36,6 +36,11 @@ pub(crate) fn emptiness(directory: &Path) -> io::Result<Option<bool>> {
     unless_lost(fs::read_dir(directory).and_then(|mut entries| Ok(entries.next().transpose()?.is_none())))
 }
 
+/// Follows a symbolic link. A directory on a dead disk counts as none.
+pub(crate) fn is_directory(path: &Path) -> io::Result<bool> {
+    Ok(unless_lost(path.metadata())?.is_some_and(|found| found.is_dir()))
+}
+
 /// Until the result is dropped, nobody else reads or changes the stamps of this root. `None` if the root is lost.
 pub fn lock_root(root: &Path) -> io::Result<Option<File>> {
     unless_lost(File::open(root).and_then(|root| root.lock().map(|()| root)))
@@ -112,6 +117,11 @@ impl<'a> DataPlace<'a> {
 
     fn stamps(&self) -> PathBuf {
         self.location.root.join(STAMPS)
+    }
+
+    /// Whether there is a file, even if it is damaged or describes another directory.
+    pub fn has_file(&self) -> io::Result<bool> {
+        Ok(unless_lost(self.file.metadata())?.is_some())
     }
 
     pub fn read(&self) -> io::Result<Option<StampFile>> {

@@ -17,7 +17,7 @@ use volume_api::stamp::DataStamp;
 use crate::directory::{create_private_directory, lock_directory};
 use crate::error::{AtPath as _, Error, Result, unless_missing};
 use crate::hand_written;
-use crate::stamps::{DataPlace, emptiness, lock_root, unless_lost};
+use crate::stamps::{DataPlace, emptiness, is_directory, lock_root, unless_lost};
 use crate::unpack::UnpackedState;
 use crate::walk::{DIRECTORY, NO_LINKS};
 
@@ -194,7 +194,7 @@ pub(crate) fn stamp(location: &VolumeLocation, node: &str, stamp: &DataStamp, cr
 
     let _root = lock(location)?;
     let live = DataPlace::live(location);
-    if !live.directory.is_dir() {
+    if !is_directory(&live.directory).at("read", &live.directory)? {
         if !creates {
             return Err(Error::NoDirectory(live.directory));
         }
@@ -229,7 +229,7 @@ pub(crate) fn set_aside(location: &VolumeLocation, node: &str, id: &str) -> Resu
 
     let _root = lock(location)?;
     let aside = location.set_aside(id);
-    if !aside.is_dir()
+    if !is_directory(&aside).at("read", &aside)?
         && let Some(slot) = VolumeSlot::find(location)?
         && slot.has_directory()?
         // The kernel may still know a directory of a dead disk.
@@ -237,7 +237,7 @@ pub(crate) fn set_aside(location: &VolumeLocation, node: &str, id: &str) -> Resu
     {
         slot.move_to(node, id)?;
     }
-    aside.is_dir().then(|| aside.canonicalize().at("read", &aside)).transpose()
+    is_directory(&aside).at("read", &aside)?.then(|| aside.canonicalize().at("read", &aside)).transpose()
 }
 
 pub(crate) fn put_back(location: &VolumeLocation, node: &str, id: &str) -> Result<()> {
@@ -248,7 +248,7 @@ pub(crate) fn put_back(location: &VolumeLocation, node: &str, id: &str) -> Resul
 
     let live = DataPlace::live(location);
     let aside = DataPlace::set_aside(location, id);
-    if aside.directory.is_dir() {
+    if is_directory(&aside.directory).at("read", &aside.directory)? {
         let slot = VolumeSlot::create(location)?;
         slot.vacate(node, &format!("{id}-undone"))?;
         aside.pass_to(&live, node).at("write", &live.file)?;
@@ -278,7 +278,7 @@ pub(crate) fn activate(
     let mark = location.copies().join("activated");
     if hand_written::is_fixed(location) {
         hand_written::fill(location, time, id)?;
-    } else if UnpackedState::read(location).complete == Some(time) {
+    } else if UnpackedState::complete_in(location)? == Some(time) {
         // The volume's own data is set aside by now.
         if location.is_hand_written() && slot.has_directory()? && hand_written::has_data(location)? {
             return Err(Error::Occupied(slot.path));
@@ -287,12 +287,15 @@ pub(crate) fn activate(
         slot.vacate(node, id)?;
         stamp_as_live(&location.unpacked())?;
         slot.take(&location.unpacked())?;
-    } else if fs::read(&mark).is_ok_and(|marked| marked == id.as_bytes()) && slot.has_directory()? {
+    } else if unless_lost(fs::read(&mark)).at("read", &mark)?.is_some_and(|marked| marked == id.as_bytes())
+        && slot.has_directory()?
+    {
         stamp_as_live(&slot.path)?;
     } else {
         return Err(Error::NoCopy(time));
     }
-    Ok(location.set_aside(id).is_dir())
+    let aside = location.set_aside(id);
+    is_directory(&aside).at("read", &aside)
 }
 
 pub(crate) fn remove_copies(location: &VolumeLocation) -> Result<()> {

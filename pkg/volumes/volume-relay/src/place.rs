@@ -85,13 +85,11 @@ impl BackupPlace {
         Box::pin(async move {
             let names = match self {
                 Self::Bucket(folder) => folder.repositories().await.map_err(from_bucket)?,
-                Self::Directory(directory) => match std::fs::read_dir(directory) {
-                    Ok(entries) => {
-                        entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-                    Err(error) => return Err(self.failed(&error)),
-                },
+                Self::Directory(directory) => {
+                    let entries = component_base::files::entries(directory);
+                    let entries = entries.map_err(|error| FileError::Failed(error.to_string()))?;
+                    entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+                }
             };
             let mut names: Vec<_> = names.iter().filter_map(|name| RepositoryName::parse(name)).collect();
             names.sort();

@@ -89,7 +89,7 @@ async fn plan(admin: &AdminOptions, options: &SetupOptions, directory: &Path) ->
     }
     let disk = SnapshotDisk::new(if is_in_use { &present } else { directory }, &server.data_dir);
     ensure!(
-        !disk.has_lost_its_disk(),
+        !disk.has_lost_its_disk()?,
         "the disk of {} is not mounted. Mount it or a new one, or give another directory",
         directory.display()
     );
@@ -121,7 +121,7 @@ fn configure(plan: &DirectoryPlan) -> anyhow::Result<LocalService> {
 
     // A recovery may have named the present directory, in a file that is read later.
     let file = service.drop_in_with(SETTING).unwrap_or_else(|| service.drop_in_named(DROP_IN));
-    let earlier = std::fs::read(&file).ok();
+    let earlier = component_base::files::read(&file)?;
     service.add_settings(&file, &[(SETTING.to_owned(), directory.display().to_string())].into())?;
     if Path::new(&LocalService::of(service.invocation.clone())?.setting(SETTING)) != directory {
         earlier.map_or_else(|| std::fs::remove_file(&file), |text| std::fs::write(&file, text))?;

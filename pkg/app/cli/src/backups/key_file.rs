@@ -22,7 +22,7 @@ impl KeyFile {
     /// Writes nothing yet.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let path = path.canonicalize().or_else(|_| std::path::absolute(path)).context("--recovery-key")?;
-        let is_new = path.symlink_metadata().is_err();
+        let is_new = component_base::files::optional(&path, path.symlink_metadata())?.is_none();
         let contents = if is_new {
             RecoveryFile::parse(&RecoveryKey::generate().0)?
         } else {

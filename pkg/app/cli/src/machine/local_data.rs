@@ -67,7 +67,7 @@ pub fn all(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
     if membership::ServerDirectory::of(data_dir).has_joined() {
         items.push(("the cluster's objects and keys (other servers, if any, have them too)".into(), server.clone()));
     }
-    items.extend(backup::mounted::user_files(&server).into_iter().map(|path| ("your own files".into(), path)));
+    items.extend(backup::mounted::user_files(&server)?.into_iter().map(|path| ("your own files".into(), path)));
 
     for path in entries(data_dir)? {
         let name = path.file_name().unwrap_or_default().to_string_lossy();

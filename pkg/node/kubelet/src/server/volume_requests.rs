@@ -195,7 +195,8 @@ fn remove_held(held: &HeldData, records: &Path) -> Result<Deletion> {
         DataRole::SetAside { id, .. } => location.set_aside(id),
     };
     if !holdings::list(&location.root, std::slice::from_ref(location), false)?.iter().any(|it| it.held == *held) {
-        return if path.is_dir() { Err(LocalVolumeError::Changed) } else { Ok(Deletion::Begun(None)) };
+        let is_there = component_base::files::optional(&path, path.metadata())?.is_some_and(|found| found.is_dir());
+        return if is_there { Err(LocalVolumeError::Changed) } else { Ok(Deletion::Begun(None)) };
     }
 
     let directory = path.strip_prefix(&location.root).map_err(std::io::Error::other)?;

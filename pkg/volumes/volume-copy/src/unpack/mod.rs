@@ -10,6 +10,7 @@ mod size;
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::{self, Metadata};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -30,7 +31,7 @@ use crate::meter::Meter;
 use crate::repository::{TOP, VolumeRepository};
 use crate::room::RoomGuard;
 use crate::share::CheckedShare;
-use crate::stamps::DataPlace;
+use crate::stamps::{DataPlace, is_directory, unless_lost};
 use crate::walk::SourceTree;
 
 /// After more interruptions, all files are written again.
@@ -59,9 +60,17 @@ impl UnpackedState {
         location.copies().join("copy.json")
     }
 
-    pub fn read(location: &VolumeLocation) -> Self {
-        let saved = fs::read(Self::path(location)).ok().filter(|_| location.unpacked().is_dir());
-        saved.and_then(|json| json::from_slice(&json).ok()).unwrap_or(Self { trees: vec![None], ..Self::default() })
+    /// The contents are unknown if the file is missing or damaged.
+    pub fn read(location: &VolumeLocation) -> io::Result<Self> {
+        let saved =
+            if is_directory(&location.unpacked())? { unless_lost(fs::read(Self::path(location)))? } else { None };
+        let known = saved.and_then(|json| json::from_slice(&json).ok());
+        Ok(known.unwrap_or(Self { trees: vec![None], ..Self::default() }))
+    }
+
+    /// The instant that the unpacked copy shows, if it is whole.
+    pub fn complete_in(location: &VolumeLocation) -> Result<Option<Timestamp>> {
+        Ok(Self::read(location).at("read", &Self::path(location))?.complete)
     }
 
     fn share_for(&self, task: &UnpackTask, bytes: u64, now: Timestamp) -> CheckedShare {
@@ -97,7 +106,7 @@ impl UnpackedState {
 pub(crate) fn unpack(task: &UnpackTask, repository: &VolumeRepository, meter: &Meter) -> Result<Vec<String>> {
     let location = &task.location;
     let lock = lock_directory(&location.copies()).at("create", &location.copies())?;
-    let state = UnpackedState::read(location);
+    let state = UnpackedState::read(location).at("read", &UnpackedState::path(location))?;
     let readable = repository.for_reading()?;
     if task.backup.is_none() && state.complete == Some(task.time) && !has_hashes(&readable, task.time)? {
         return Ok(vec!["the copy is complete, but was not verified: its repository has lost the hashes".to_owned()]);
@@ -118,14 +127,15 @@ pub(crate) fn unpack(task: &UnpackTask, repository: &VolumeRepository, meter: &M
 /// An earlier standby copy stays, and so does a whole copy that the job has not touched.
 fn remove_remains(task: &UnpackTask) -> Result<()> {
     let location = &task.location;
-    if UnpackedState::read(location).complete.is_some() {
+    if UnpackedState::complete_in(location)?.is_some() {
         return Ok(());
     }
 
+    let copy = DataPlace::copy(location);
     if task.backup.is_some() {
         let forgotten = remove_tree(&UnpackedState::path(location));
         forgotten.and_then(|()| remove_tree(&location.unpacked())).at("remove", &location.unpacked())?;
-    } else if !task.is_urgent && task.stamp.is_some() && !DataPlace::copy(location).file.exists() {
+    } else if !task.is_urgent && task.stamp.is_some() && !copy.has_file().at("read", &copy.file)? {
         remove_tree(&location.copies()).at("remove", &location.copies())?;
     }
     Ok(())
