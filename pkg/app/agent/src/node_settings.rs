@@ -40,11 +40,6 @@ fn existing_runtime(options: &NodeOptions, endpoint: &str) -> anyhow::Result<Run
         );
     }
 
-    if let Some(runtime) = &options.containerd.default_runtime
-        && client::should_log("unused default runtime")
-    {
-        tracing::info!(runtime, "the default runtime has no effect with --container-runtime-endpoint");
-    }
     if !options.containerd.registries().is_ok_and(|registries| registries.in_use().is_empty())
         && client::should_log("unused registries.yaml")
     {
@@ -61,7 +56,7 @@ pub fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result
         registries: flags.registries()?,
         drop_in_dir: Some(flags.drop_in_dir()?),
         runtimes: kubelet::containerd::runtimes::installed(),
-        default_runtime: default_runtime(flags),
+        default_runtime: flags.default_runtime.clone(),
         snapshotter: flags.snapshotter.clone(),
         pause_image: flags.pause_image.clone(),
         selinux: flags.selinux,
@@ -74,15 +69,4 @@ pub fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result
 
     private.check()?;
     Ok(private)
-}
-
-/// The installation of 0.5.0 may have chosen crun, and the removal of another package may have taken it along.
-fn default_runtime(flags: &config::images::ContainerdOptions) -> Option<String> {
-    let is_only_preferred =
-        flags.default_runtime.as_deref() == Some("crun") && !flags.given().contains(&"--default-runtime");
-    if is_only_preferred && !component_base::programs::is_installed("crun") {
-        tracing::warn!("CORACLE_DEFAULT_RUNTIME names crun, which is not installed; using runc");
-        return None;
-    }
-    flags.default_runtime.clone()
 }

@@ -110,14 +110,11 @@ impl ContainerdOptions {
 
     /// The flags of this group that are given.
     pub fn given(&self) -> Vec<&'static str> {
-        // The installation of 0.5.0 sets this variable, and the user may name another containerd afterwards. clap cannot tell
-        // the source of the value, because a server parses its options again with all of them as flags.
-        let preferred = std::env::var("CORACLE_DEFAULT_RUNTIME").ok();
         let all = [
             ("--private-registry", self.private_registry.is_some()),
             ("--disable-default-registry-endpoint", self.disable_default_registry_endpoint),
             ("--containerd-config-dir", self.containerd_config_dir.is_some()),
-            ("--default-runtime", self.default_runtime.is_some() && self.default_runtime != preferred),
+            ("--default-runtime", self.default_runtime.is_some()),
             ("--snapshotter", self.snapshotter.is_some()),
             ("--pause-image", self.pause_image.is_some()),
             ("--selinux", self.selinux),

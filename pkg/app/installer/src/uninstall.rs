@@ -22,8 +22,7 @@ use crate::{
 const OWN_DISKS: [&str; 7] =
     ["server", "server/db", "storage", "agent", "agent/kubelet", "agent/kubelet/pods", "agent/containerd"];
 const LOGIND_DIRECTORY: &str = "/etc/systemd/logind.conf.d";
-/// Versions up to 0.5.0 write the second.
-const LOGIND_FILES: [&str; 2] = ["zz-coracle.conf", "99-coracle.conf"];
+const LOGIND_FILE: &str = "zz-coracle.conf";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataFate {
@@ -174,8 +173,9 @@ fn remove_services(fate: DataFate) -> anyhow::Result<()> {
         remove_file(&service.file())?;
     }
 
-    for file in LOGIND_FILES.map(|name| Path::new(LOGIND_DIRECTORY).join(name)).iter().filter(|file| file.exists()) {
-        remove_file(file)?;
+    let logind_file = Path::new(LOGIND_DIRECTORY).join(LOGIND_FILE);
+    if logind_file.exists() {
+        remove_file(&logind_file)?;
         let _ = fs::remove_dir(LOGIND_DIRECTORY);
         answer("systemctl", &["kill", "--signal=HUP", "systemd-logind.service"]);
     }

@@ -30,8 +30,6 @@ pub struct ServerContext {
     pub controllers_pause: Arc<tokio::sync::Notify>,
     /// The files in the manifests directory whose last attempt failed.
     pub failed_manifests: watch::Sender<Vec<String>>,
-    /// The NetworkPolicies for which the pods of DNS wait.
-    pub awaited_policies: watch::Sender<std::collections::BTreeSet<client::ObjectKey>>,
     pub gateway_ports: watch::Sender<Vec<gateway::PortState>>,
     /// The certificates that the Ingresses want, as this server's gateway sees them.
     pub certificate_requests: watch::Sender<Arc<acme::CertificateRequests>>,
@@ -103,7 +101,6 @@ impl ServerContext {
             copies: Arc::default(),
             conflicting_cluster: watch::Sender::default(),
             failed_manifests: watch::Sender::default(),
-            awaited_policies: watch::Sender::default(),
             gateway_ports: watch::Sender::default(),
             certificate_requests: watch::Sender::default(),
             certificate_faults: watch::Sender::default(),

@@ -1,7 +1,7 @@
 //! The DaemonSets of DNS and the gateway, which only clusters with another network plugin have.
 
 use built_in_pods::{BuiltInPart, objects};
-use client::{Client, Informers, Recorder};
+use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use config::ServerOptions;
@@ -18,12 +18,9 @@ pub fn start(context: &ServerContext, is_dns_ours: watch::Receiver<Option<bool>>
         let admin = admin.clone();
         if has_pods(options) && !is_disabled(options, name) {
             let wanted = objects::PartObjects {
-                recorder: Recorder::new(admin.clone(), part.name(), "", shutdown),
                 informers: Informers::new(admin, shutdown.clone()),
                 part,
                 image: kubelet::pause::IMAGE,
-                node_dns_port: dns::PORT,
-                awaited_policies: context.awaited_policies.clone(),
                 is_wanted,
             };
             supervise("built-in pods", shutdown, move || objects::maintain(wanted.clone()));

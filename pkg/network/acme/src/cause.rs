@@ -3,7 +3,7 @@
 use instant_acme::Problem;
 use serde::{Deserialize, Serialize};
 
-/// The start of the text if the CA did not get the answer to its challenge. Version 0.5.0 knows that cause by it.
+/// The start of the text if the CA did not get the answer to its challenge.
 pub const NOT_VALIDATED: &str = "the CA cannot validate it";
 const GAP: &str = "…";
 

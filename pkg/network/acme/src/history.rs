@@ -1,8 +1,7 @@
 //! The recent orders of each host, and the limits that follow from them. No I/O; times are in Unix seconds.
 //!
 //! The limits belong to hosts, so a new Ingress, Secret or namespace does not reset them. An order counts as failed from
-//! before it is made, so a leader that dies loses none. A leader of version 0.5.0 reads and writes the same fields, and
-//! drops those that it does not know.
+//! before it is made, so a leader that dies loses none.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use apimachinery::stored_time::is_in_future;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::cause::{Cause, CauseKind, NOT_VALIDATED, shorten};
+use crate::cause::{Cause, CauseKind, shorten};
 use crate::records::PendingOrder;
 
 const HOUR: i64 = 3600;
@@ -80,10 +79,6 @@ struct HostHistory {
 }
 
 impl HostHistory {
-    fn kind(&self) -> CauseKind {
-        if self.cause.starts_with(NOT_VALIDATED) { CauseKind::Validation } else { self.kind }
-    }
-
     fn pause(&self) -> i64 {
         let later = match self.failures {
             ..HOURLY_FAILURES => HOUR,
@@ -96,11 +91,7 @@ impl HostHistory {
     /// The first moment at which another failure is not one too many for any hour. The schedule leaves the last attempt
     /// to the probe.
     fn hourly_limit_end(&self) -> i64 {
-        // Version 0.5.0 lists its successes too.
-        if self.failures == 0 {
-            return 0;
-        }
-        let allowed = FAILURES_PER_HOUR - usize::from(self.kind().has_probe() && !self.is_early);
+        let allowed = FAILURES_PER_HOUR - usize::from(self.kind.has_probe() && !self.is_early);
         self.orders.iter().rev().nth(allowed - 1).map_or(0, |start| start + HOUR + 1)
     }
 
@@ -186,10 +177,8 @@ impl OrderHistory {
     }
 
     fn is_from_fast_clock(&self, now: i64) -> bool {
-        // Version 0.5.0 keeps only the starts of the orders.
-        let latest = self.hosts.values().flat_map(|host| &host.orders).copied().fold(self.changed_at, i64::max);
         let time = |second| Timestamp::from_second(second).unwrap_or_default();
-        is_in_future(time(latest), time(now))
+        is_in_future(time(self.changed_at), time(now))
     }
 
     pub fn paused_until(&self) -> i64 {
@@ -232,7 +221,7 @@ impl OrderHistory {
 
     pub fn obstacle(&self, namespace: &str, host: &str, now: i64) -> Option<Obstacle<'_>> {
         match self.hosts.get(host) {
-            Some(known) if !known.cause.is_empty() => Some(Obstacle::Failure(known.kind(), &known.cause)),
+            Some(known) if !known.cause.is_empty() => Some(Obstacle::Failure(known.kind, &known.cause)),
             _ if self.paused_until > now => Some(Obstacle::PausedCa),
             Some(known) => (known.hourly_limit_end() > now).then_some(Obstacle::HourlyLimit),
             None => (self.room_at(namespace) > now).then_some(Obstacle::TooManyHosts),
@@ -254,10 +243,10 @@ impl OrderHistory {
     /// The probe that can tell when this host's cause is gone.
     pub fn probe(&self, host: &str) -> Option<Probe> {
         let known = self.hosts.get(host)?;
-        let is_useful = known.kind().has_probe() && known.is_repeated() && known.early_orders < EARLY_ORDERS_MAX;
+        let is_useful = known.kind.has_probe() && known.is_repeated() && known.early_orders < EARLY_ORDERS_MAX;
         is_useful.then(|| Probe {
             host: host.to_owned(),
-            kind: known.kind(),
+            kind: known.kind,
             failures: known.failures,
             is_reachable: known.is_reachable,
         })
@@ -320,7 +309,7 @@ impl OrderHistory {
             if has_not_validated {
                 host.uncount(order);
             }
-            host.is_reachable &= host.kind() == cause.kind;
+            host.is_reachable &= host.kind == cause.kind;
             host.kind = cause.kind;
             host.cause = shorten(&cause.text, if is_crowded { SHORT_CAUSE_BYTES_MAX } else { CAUSE_BYTES_MAX });
             host.asked_at = asked;

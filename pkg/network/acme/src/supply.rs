@@ -100,7 +100,8 @@ impl<'a> Supply<'a> {
         record.map_or(0, |record| record.weekly_limit_end(hosts, self.now))
     }
 
-    /// The Secret's certificate with sorted hosts, if the records lack it. Version 0.5.0 has kept none.
+    /// The Secret's certificate with sorted hosts, if the records lack it: they drop hosts that nobody wants, and a
+    /// recovered namespace brings only its Secrets.
     pub fn unrecorded(&self) -> Option<StoredCertificate> {
         let mut facts = self.request.stored.clone().filter(|_| self.original.is_none() && self.better.is_none())?;
         facts.hosts.sort();

@@ -4,7 +4,6 @@
 //! It must not know its callers, nor the container runtime. Start reading at [`objects`], the servers' part. The node
 //! finds its pods, and passes them to DNS and the gateway as a [`LocalPod`].
 
-mod earlier_policies;
 mod namespace;
 pub mod objects;
 mod pod;
@@ -15,7 +14,6 @@ use std::time::Duration;
 use client::WatchScope;
 use tokio::sync::watch;
 
-pub use earlier_policies::WAIT_MINUTES_MAX;
 pub use namespace::PodNamespace;
 pub use pod::Pod;
 
@@ -41,7 +39,7 @@ impl BuiltInPart {
         }
     }
 
-    /// A node sets this label to `true` if it would use a pod. Earlier versions and stock kubelets lack it.
+    /// A node sets this label to `true` if it would use a pod. Stock kubelets lack it.
     pub fn node_label(self) -> &'static str {
         match self {
             Self::Dns => "coracle.io/dns-pod",

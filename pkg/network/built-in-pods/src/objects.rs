@@ -2,10 +2,9 @@
 //!
 //! Every server creates those that are missing. Users may edit them.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use client::{Client, Informers, ObjectKey, Recorder, WatchScope, raw};
+use client::{Client, Informers, WatchScope, raw};
 use component_helpers::meta::ObjectMeta;
 use component_helpers::nodes::CONTROL_PLANE;
 use futures::future::BoxFuture;
@@ -13,7 +12,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 
-use crate::earlier_policies::EarlierPolicies;
 use crate::{BuiltInPart, DNS_PORT, NAMESPACE, PART_LABEL};
 
 const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets";
@@ -35,13 +33,8 @@ client::cached!(NetworkPolicy, "networking.k8s.io", "v1", "networkpolicies", at 
 #[derive(Clone)]
 pub struct PartObjects {
     pub informers: Informers,
-    pub recorder: Recorder,
     pub part: BuiltInPart,
     pub image: &'static str,
-    /// The port at which nodes answer queries without these pods.
-    pub node_dns_port: u16,
-    /// Receives the NetworkPolicies for which the pods of DNS wait.
-    pub awaited_policies: watch::Sender<BTreeSet<ObjectKey>>,
     /// `None` leaves the objects alone.
     pub is_wanted: watch::Receiver<Option<bool>>,
 }
@@ -49,7 +42,7 @@ pub struct PartObjects {
 /// Creates or removes the objects. Returns only with an error.
 pub fn maintain(objects: PartObjects) -> BoxFuture<'static, Result<(), kube::Error>> {
     Box::pin(async move {
-        let PartObjects { informers, recorder, part, image, node_dns_port, awaited_policies, mut is_wanted } = objects;
+        let PartObjects { informers, part, image, mut is_wanted } = objects;
         let sets = informers.get::<DaemonSet>(WatchScope::object(NAMESPACE, part.name()));
         let policies = informers.get::<NetworkPolicy>(WatchScope::object(NAMESPACE, part.name()));
         let changed = Arc::new(Notify::new());
@@ -58,22 +51,9 @@ pub fn maintain(objects: PartObjects) -> BoxFuture<'static, Result<(), kube::Err
             (sets.handle(move |_| of_sets.notify_one()), policies.handle(move |_| of_policies.notify_one()));
         tokio::join!(sets.synced(), policies.synced());
 
-        let earlier = EarlierPolicies {
-            informers: &informers,
-            recorder: &recorder,
-            node_port: node_dns_port,
-            awaited: &awaited_policies,
-        };
-        let mut earlier = (part == BuiltInPart::Dns && sets.store().is_empty()).then_some(earlier);
-
         let client = informers.client();
         loop {
             let wish = *is_wanted.borrow_and_update();
-            if let Some(earlier) = earlier.take_if(|_| wish == Some(true) && sets.store().is_empty()) {
-                earlier.wait_until_adapted().await;
-                continue;
-            }
-
             if wish == Some(false) {
                 remove(client, part).await?;
             }

@@ -22,24 +22,15 @@ const SCRIPT: &str = "#!/bin/sh\nexec \"${0%/*}/coracle-cni\"\n";
 pub fn install_plugins(bin_dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let [plugin, loopback] = [PLUGIN, LOOPBACK].map(|name| bin_dir.join(name));
     fs::create_dir_all(bin_dir).map_err(Error::io(format!("creating {}", bin_dir.display())))?;
-    replace_loopback_link(bin_dir);
+    let is_link = has_loopback_link(bin_dir);
     install_link(&running_program()?, &plugin)?;
-    if !loopback.exists() {
+    if is_link || !loopback.exists() {
         install_loopback(bin_dir)?;
     }
 
     let is_script = fs::metadata(&loopback).is_ok_and(|file| file.len() == SCRIPT.len() as u64)
         && fs::read(&loopback).is_ok_and(|text| text == SCRIPT.as_bytes());
     Ok(if is_script || has_loopback_link(bin_dir) { vec![plugin, loopback] } else { vec![plugin] })
-}
-
-/// Replaces the link that versions up to 0.3.0 have installed. On a full disk, the node goes on with the link.
-pub fn replace_loopback_link(bin_dir: &Path) {
-    if has_loopback_link(bin_dir)
-        && let Err(error) = install_loopback(bin_dir)
-    {
-        tracing::warn!(%error, "the plugin loopback stays a link to Coracle's program; do not copy a file onto it");
-    }
 }
 
 fn has_loopback_link(bin_dir: &Path) -> bool {
@@ -89,11 +80,11 @@ mod tests {
 
     #[test]
     fn a_copied_loopback_plugin_spares_the_program_and_stays() {
-        for has_old_links in [false, true] {
+        for has_links in [false, true] {
             let directory = tempfile::tempdir().unwrap();
             let [program, plugin, loopback] = ["program", PLUGIN, LOOPBACK].map(|name| directory.path().join(name));
             fs::write(&program, "coracle").unwrap();
-            if has_old_links {
+            if has_links {
                 symlink(&program, &plugin).unwrap();
                 symlink(&program, &loopback).unwrap();
             }

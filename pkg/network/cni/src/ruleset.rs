@@ -99,7 +99,7 @@ fn guard_routes(bridge: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Nodes of earlier versions have the same maps and sets.
+    /// Nodes of version 0.6.0 have the same maps and sets.
     const IPV4: &str = r#"add table ip coracle_cni
 delete table ip coracle_cni
 table ip coracle_cni {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use built_in_pods::{BuiltInPart, DNS_PORT, Pod};
 use client::{Cached as _, Client, EventType, Handler, Informer, Informers, Recorder, Store, WatchScope, raw};
-use component_helpers::nodes::{CONTROL_PLANE, Node};
+use component_helpers::nodes::Node;
 use families::{HasFamily as _, PerFamily};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Service};
@@ -67,12 +67,14 @@ pub fn run(config: DnsServiceConfig) -> BoxFuture<'static, ()> {
         );
         let _complaints = complain(informers, config.recorder.clone());
         tokio::join!(nodes.synced(), named.synced(), holders.synced(), endpoints.synced());
-        let pods = match config.network {
-            NodeNetwork::Nodes => Some(WatchedPods::start(informers, &changed).await),
-            NodeNetwork::Pods => None,
-        };
+        let pods = matches!(config.network, NodeNetwork::Nodes).then(|| informers.get::<Pod>(BuiltInPart::Dns.pods()));
+        let by_pod = changed.clone();
+        let _pod_handler = pods.as_ref().map(|pods| pods.handle(move |_| by_pod.notify_one()));
+        if let Some(pods) = &pods {
+            pods.synced().await;
+        }
         let seen = DnsServiceObjects {
-            pods,
+            pods: pods.as_ref().map(Informer::store),
             nodes: nodes.store(),
             named: named.store(),
             holders: holders.store(),
@@ -125,49 +127,24 @@ pub fn remove(client: &Client) -> BoxFuture<'_, Result<(), kube::Error>> {
     })
 }
 
-/// The built-in pods, under another network plugin.
-struct WatchedPods {
-    pods: Informer<Pod>,
-    /// Servers of earlier versions, which would put the nodes back into the Endpoints.
-    earlier_servers: Informer<Node>,
-    _handlers: (Handler<Pod>, Handler<Node>),
-}
+/// The addresses of the built-in pods, for the Endpoints.
+fn pod_addresses(pods: &Store<Pod>) -> Vec<Value> {
+    let mut ready = pods.list();
+    ready.retain(|pod| pod.is_ready());
+    ready.sort_by(|a, b| a.name().cmp(b.name()));
 
-impl WatchedPods {
-    async fn start(informers: &Informers, changed: &Arc<Notify>) -> Self {
-        let pods = informers.get::<Pod>(BuiltInPart::Dns.pods());
-        let selector = format!("{CONTROL_PLANE},!{}", BuiltInPart::Dns.node_label());
-        let earlier_servers = informers.get::<Node>(WatchScope::all().labels(&selector));
-        let [by_pod, by_server] = [changed.clone(), changed.clone()];
-        let _handlers =
-            (pods.handle(move |_| by_pod.notify_one()), earlier_servers.handle(move |_| by_server.notify_one()));
-
-        tokio::join!(pods.synced(), earlier_servers.synced());
-        Self { pods, earlier_servers, _handlers }
-    }
-
-    /// The addresses for the Endpoints.
-    fn addresses(&self) -> Vec<Value> {
-        if self.earlier_servers.store().list().iter().any(|server| server.has_condition("Ready", "True")) {
-            return Vec::new();
-        }
-        let mut ready = self.pods.store().list();
-        ready.retain(|pod| pod.is_ready());
-        ready.sort_by(|a, b| a.name().cmp(b.name()));
-
-        let mut addresses = Vec::new();
-        for pod in ready.iter().take(ENDPOINTS_MAX) {
-            let target = json!({ "kind": "Pod", "namespace": NAMESPACE, "name": pod.name(), "uid": pod.metadata.uid });
-            addresses.extend(
-                pod.addresses().map(|ip| json!({ "ip": ip, "nodeName": pod.node_name(), "targetRef": target })),
-            );
-        }
+    let mut addresses = Vec::new();
+    for pod in ready.iter().take(ENDPOINTS_MAX) {
+        let target = json!({ "kind": "Pod", "namespace": NAMESPACE, "name": pod.name(), "uid": pod.metadata.uid });
         addresses
+            .extend(pod.addresses().map(|ip| json!({ "ip": ip, "nodeName": pod.node_name(), "targetRef": target })));
     }
+    addresses
 }
 
 struct DnsServiceObjects {
-    pods: Option<WatchedPods>,
+    /// Only under another network plugin.
+    pods: Option<Store<Pod>>,
     nodes: Store<Node>,
     named: Store<Service>,
     /// The Service that has the DNS address, whatever its name.
@@ -200,18 +177,11 @@ async fn sync(config: &DnsServiceConfig, seen: &DnsServiceObjects) -> Result<(),
     Ok(())
 }
 
-/// A cluster can get its second address family later. A user who adds a selector needs the usual target port, which
-/// earlier versions did not set.
+/// A cluster can get its second address family later.
 async fn update_spec(config: &DnsServiceConfig, current: &Service) -> Result<(), kube::Error> {
     let mut object = json!(current);
     if config.addresses.secondary().is_some() && object["spec"]["clusterIPs"][1].is_null() {
         object["spec"] = service(&config.addresses)["spec"].take();
-    }
-    for port in object["spec"]["ports"].as_array_mut().into_iter().flatten().filter(|port| port["targetPort"] == PORT) {
-        port["targetPort"] = DNS_PORT.into();
-    }
-
-    if object != json!(current) {
         raw::send(config.informers.client(), "PUT", &format!("{SERVICES}/{}", current.name()), &object).await?;
     }
     Ok(())
@@ -241,7 +211,7 @@ fn service(addresses: &PerFamily<IpAddr>) -> Value {
 
 /// The subsets of the Endpoints, which a controller mirrors to EndpointSlices; null if no node serves DNS.
 fn subsets(config: &DnsServiceConfig, seen: &DnsServiceObjects) -> Value {
-    let pods = seen.pods.as_ref().map(WatchedPods::addresses).unwrap_or_default();
+    let pods = seen.pods.as_ref().map_or_default(pod_addresses);
     if !pods.is_empty() {
         return subset(&pods, DNS_PORT);
     }

@@ -33,7 +33,7 @@ pub struct PeerWatches {
     pub pods: FollowedInformer<Pod>,
     pub namespaces: FollowedInformer<Namespace>,
     pub servers: FollowedInformer<Node>,
-    /// Nothing waits for their list, which an older server refuses.
+    /// Nothing waits for their list.
     pub classes: FollowedInformer<IngressClass>,
     /// Whether the state has the complete lists.
     pub is_known: bool,

@@ -197,7 +197,6 @@ mod tests {
             )
         };
         let [a, b, newer] = [object("a", 1), object("b", 1), object("b", 2)];
-        // Version 0.5.0 wrote only this line.
         std::fs::write(&path, format!(r#"{{"policies":[{a},{b}],"namespaces":[],"pods":[{a}]}}"#)).unwrap();
         assert_eq!((read(&path).policies.len(), read(&path).pods.len()), (2, 1));
 

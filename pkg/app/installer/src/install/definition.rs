@@ -55,8 +55,6 @@ pub struct ServiceDefinition {
     /// With their quotation marks, so that an administrator's edits stay as they are.
     flags: Vec<String>,
     variables: Vec<EnvironmentEntry>,
-    /// The names of the settings that this run gives.
-    given: BTreeSet<String>,
     pub has_earlier_flags: bool,
     pub names_data_dir: bool,
 }
@@ -94,7 +92,6 @@ impl ServiceDefinition {
         for name in names.iter().map(String::as_str).chain(FOR_ONE_START) {
             self = self.without(name);
         }
-        self.given = names;
         self.has_earlier_flags = !self.flags.is_empty();
         self.flags.extend(given.flags.iter().map(|flag| words::of_flag(manager, flag)));
 
@@ -106,7 +103,7 @@ impl ServiceDefinition {
     }
 
     /// Removes the flags and variables of a setting.
-    pub fn without(mut self, setting: &str) -> Self {
+    fn without(mut self, setting: &str) -> Self {
         // A value follows the fate of the flag before it.
         let mut is_kept = true;
         self.flags.retain(|word| {
@@ -118,16 +115,6 @@ impl ServiceDefinition {
         self.variables
             .retain(|entry| !matches!(entry, EnvironmentEntry::Variable { name, .. } if setting_of(name) == setting));
         self
-    }
-
-    pub fn with_flag(mut self, manager: ServiceManager, flag: &str) -> Self {
-        self.flags.push(words::of_flag(manager, flag));
-        self
-    }
-
-    /// Whether this run of the installation names the setting.
-    pub fn gives(&self, setting: &str) -> bool {
-        self.given.contains(setting)
     }
 
     pub fn environment_text(&self, manager: ServiceManager) -> String {

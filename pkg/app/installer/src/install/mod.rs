@@ -8,7 +8,6 @@ mod closing;
 mod definition;
 pub(crate) mod manual;
 mod packages;
-mod runtime;
 mod start;
 mod words;
 
@@ -170,7 +169,7 @@ impl Installation {
         self.bin_dir.join("coracle")
     }
 
-    fn carry_out(&self, mut definition: ServiceDefinition, goes_on: &dyn Fn() -> bool) -> anyhow::Result<()> {
+    fn carry_out(&self, definition: ServiceDefinition, goes_on: &dyn Fn() -> bool) -> anyhow::Result<()> {
         self.check_version()?;
         if definition.has_earlier_flags {
             say("keeping the earlier flags; INSTALL_CORACLE_KEEP_FLAGS=0 forgets them");
@@ -198,11 +197,13 @@ impl Installation {
         self.mention_old_containerd(&future, &bundled);
         self.put_programs(&bundled)?;
         fs::create_dir_all(ETC_DIR).context(ETC_DIR)?;
-        let pod_problem = runtime::try_pods(self, &future, &mut definition)?;
+        // Under AppArmor 4, the processes of a hardened container cannot signal each other with crun.
+        let needs_trial = future.is_new || future.setting("default-runtime") == Some("crun");
+        let trial = if needs_trial && future.needs("containerd") { future.try_pod(self) } else { Ok(()) };
         self.put_service(&definition)?;
         start::service(self, &future)?;
-        if let Some(problem) = pod_problem {
-            warn(&format!("pods do not work here, as `coracle check-config` shows too: {problem}"));
+        if let Err(problem) = trial {
+            warn(&format!("pods do not work here, as `coracle check-config` shows too: {problem:#}"));
         }
         Ok(())
     }

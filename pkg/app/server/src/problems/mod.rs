@@ -36,7 +36,6 @@ const CLOSED_PORTS: PeerTopic = PeerTopic(b"closed-ports:");
 const VIRTUAL_IP: PeerTopic = PeerTopic(b"virtual-ip:");
 /// The time for another device to answer two questions about a virtual IP.
 const RIVALS_WAIT: Duration = Duration::from_millis(300);
-const POLICIES_SHOWN: usize = 20;
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// The kernel repeats a lost SYN after a second.
 const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
@@ -132,19 +131,6 @@ impl ServerProblems {
             let message = format!("server {name}: it cannot apply the manifest {file}");
             let remedy = "Correct the file. `coracle kubectl get events -n kube-system` shows the error.";
             problems.push(Problem::new(area::CHARTS, "ManifestFailed", name, message, remedy));
-        }
-        for policy in self.context.awaited_policies.borrow().iter().take(POLICIES_SHOWN) {
-            let message = format!(
-                "server {name}: DNS waits up to {} minutes with its pods, because the NetworkPolicy {policy} allows port {} but not port 53",
-                built_in_pods::WAIT_MINUTES_MAX,
-                dns::PORT
-            );
-            let remedy = format!(
-                "Allow port 53 of the pods k8s-app=kube-dns in kube-system in that policy, or its pods lose DNS: \
-                 `coracle kubectl edit networkpolicy -n {} {}`.",
-                policy.namespace, policy.name
-            );
-            problems.push(Problem::new(area::NETWORK, "OutdatedDNSPort", &policy.to_string(), message, &remedy));
         }
 
         let options = &self.context.options;

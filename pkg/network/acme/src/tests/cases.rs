@@ -194,7 +194,7 @@ fn a_host_that_waits_for_another_names_it() {
 }
 
 #[test]
-fn the_history_and_the_certificates_of_version_0_5_0_are_taken_over() {
+fn a_certificate_without_a_record_is_adopted_and_a_short_history_opens() {
     let mut world = World::with(&["a"]);
     world.play(60);
     world.store.records.clear();
@@ -208,7 +208,7 @@ fn the_history_and_the_certificates_of_version_0_5_0_are_taken_over() {
     world.play(1);
 
     assert_eq!((world.certified("a").as_str(), world.orders.len()), ("a", 1));
-    assert!(world.store.history.free_at("team", "a") <= world.now && world.store.history.probe("bad").is_some());
+    assert_eq!(world.store.history.failures("bad"), 3);
 }
 
 #[test]

@@ -113,7 +113,7 @@ impl World {
             16 => self.change_leader(),
             17 => *backup = self.store.clone(),
             18 if self.random.random() => (self.store, self.restored_at) = (backup.clone(), self.now),
-            // As after an upgrade from version 0.5.0.
+            // As after the recovery of the namespaces alone.
             18 if self.random.random() => (_, self.restored_at) = (std::mem::take(&mut self.store.records), self.now),
             _ => {
                 self.issued

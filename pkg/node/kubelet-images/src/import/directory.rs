@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::compression::ENDINGS;
-use super::{Error, add_archive, add_other_names, read_archive};
+use super::{Error, add_archive, read_archive};
 
 const OF_DIRECTORY: &str = "imported-images.json";
 /// Another file, because another process writes it.
@@ -51,11 +51,6 @@ pub async fn follow(
     mut listed: impl FnMut(BTreeSet<String>),
 ) {
     let watcher = fs::create_dir_all(directory).and_then(|()| PathWatcher::new([directory]));
-    for name in imported(root_dir) {
-        if let Err(error) = complete_names(containerd, images, &name).await {
-            tracing::warn!(name, %error, "cannot name an imported image by its digest");
-        }
-    }
     loop {
         listed(import_all(containerd, images, files(directory), root_dir).await);
         let changed = match &watcher {
@@ -207,14 +202,7 @@ async fn are_present(containerd: &Containerd, names: &[String]) -> Result<bool, 
             return Ok(false);
         }
     }
-    // Earlier versions recorded an archive without a tag as imported.
-    Ok(!names.is_empty())
-}
-
-/// Adds the names that earlier versions did not give to an import.
-async fn complete_names(containerd: &Containerd, images: &dyn ImageService, name: &str) -> Result<(), Error> {
-    let Some(target) = containerd.image(name).await? else { return Ok(()) };
-    add_other_names(containerd, images, name, &target).await
+    Ok(true)
 }
 
 #[cfg(test)]

@@ -17,8 +17,6 @@ const DROP_INS: &str = "/etc/systemd/logind.conf.d";
 /// The file that raises logind's maximum delay from its default of 5 s. The last name wins, and packages have names such
 /// as `unattended-upgrades-logind-maxdelay.conf`.
 const DROP_IN: &str = "zz-coracle.conf";
-/// Its name up to 0.5.0.
-const EARLIER_DROP_IN: &str = "99-coracle.conf";
 const LOGIND: DbusInterface = DbusInterface {
     service: "org.freedesktop.login1",
     path: "/org/freedesktop/login1",
@@ -103,11 +101,7 @@ async fn longest(bus: &Connection) -> zbus::Result<Duration> {
 /// Raises logind's maximum delay from `granted` to `wanted`, and returns the result. Our file hides the settings of all
 /// others, so it is removed first, and written only if they allow less.
 async fn allow(bus: &Connection, drop_ins: &Path, wanted: Duration, mut granted: Duration) -> zbus::Result<Duration> {
-    let mut has_removed = false;
-    for name in [EARLIER_DROP_IN, DROP_IN] {
-        has_removed |= tokio::fs::remove_file(drop_ins.join(name)).await.is_ok();
-    }
-    if has_removed {
+    if tokio::fs::remove_file(drop_ins.join(DROP_IN)).await.is_ok() {
         granted = reload(bus).await?;
     }
     if granted >= wanted {
@@ -274,7 +268,7 @@ mod tests {
     async fn the_longer_delay_wins_or_else_there_is_a_warning() {
         const PACKAGE: &str = "unattended-upgrades-logind-maxdelay.conf";
         for (files, expected) in [
-            ([(PACKAGE, 30), (EARLIER_DROP_IN, 300)], 300),
+            ([(PACKAGE, 30), ("10-other.conf", 20)], 300),
             ([(PACKAGE, 600), (DROP_IN, 300)], 600),
             ([(PACKAGE, 30), (DROP_IN, 900)], 300),
             ([(PACKAGE, 30), ("zzz.conf", 20)], 20),
@@ -298,7 +292,6 @@ mod tests {
                 _ = logind.serve_until_inhibit() => {}
             }
             assert_eq!((logind.delay / 1_000_000, warned.get()), (expected, expected < 300), "{files:?}");
-            assert!(!drop_ins.join(EARLIER_DROP_IN).exists());
         }
     }
 }

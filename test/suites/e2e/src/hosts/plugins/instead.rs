@@ -10,7 +10,6 @@ use super::filter::enforce;
 use super::{LOOKUP, STANDARD_PLUGINS, are_installed, sleeping_process, start_pod};
 use crate::families::Families;
 use crate::host::{binary, previous_binary};
-use crate::hosts::cluster_settings::restart;
 use crate::hosts::together::{hosts_with, step};
 use crate::hosts::{Host, explained, wait_nodes};
 use crate::kubectl::{Kubectl, eventually};
@@ -103,37 +102,8 @@ pub fn upgraded() -> anyhow::Result<()> {
         hosts[0].coracle("settings set disable=built-in-pods")?;
         k.until("-n kube-system get pods,daemonsets -o name", str::is_empty)?;
         k.run("delete networkpolicies --all")?;
-        both_work(k, hosts)?;
-        step("new pods of DNS wait for an outdated policy", || outdated_policy(k, hosts))
+        both_work(k, hosts)
     })
-}
-
-/// The server starts without the pods of DNS, as after an upgrade from 0.3.0.
-fn outdated_policy(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
-    apply_policy(k, "default", "old", "podSelector: {}, egress: [{ports: [{protocol: UDP, port: 10053}]}]")?;
-    restart(&mut hosts[0])?;
-    hosts[0].coracle("settings unset disable")?;
-
-    k.until("get events --field-selector reason=OutdatedDNSPort -o name", |names| !names.is_empty())?;
-    k.lacks("-n kube-system daemonset coracle-dns")?;
-    eventually(|| {
-        let status = hosts[0].coracle("status")?;
-        ensure!(status.contains("NetworkPolicy default/old"), "the status lacks the cause: {status}");
-        Ok(())
-    })?;
-
-    // A policy that selects no pod holds nothing back.
-    apply_policy(k, "default", "idle", "podSelector: {matchLabels: {a: b}}, egress: [{ports: [{port: 10053}]}]")?;
-    k.run("delete networkpolicy old")?;
-
-    // One failed lookup ends the wait.
-    let lookup = lookup_without_kubelet(&hosts[1])?;
-    eventually(|| {
-        let answer = hosts[1].run(&lookup);
-        ensure!(answer.is_err() || k.run(DNS_ENDPOINTS)?.split_whitespace().count() == 4, "no pod yet");
-        Ok(answer)
-    })?
-    .map(drop)
 }
 
 fn prepare(host: &Host) -> anyhow::Result<()> {
