@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::store::format_size;
 use anyhow::{Context as _, ensure};
+use bytesize::ByteSize;
 use config::images::{ImageArguments, ImageCommand};
 use config::store::StoreOutputFormat;
 use cri::{ImageService as _, RemoteRuntime, RuntimeService as _, v1};
@@ -75,7 +75,7 @@ async fn prune(store: &NodeImageStore, containerd: &ContainerdOptions) -> anyhow
     for image in &unused {
         let name = names_of(image).join(", ");
         match store.runtime.remove_image(&image.id).await {
-            Ok(()) => println!("Removed {name} ({})", format_size(image.size)),
+            Ok(()) => println!("Removed {name} ({})", ByteSize(image.size)),
             Err(error) => {
                 eprintln!("cannot remove {name}: {error}");
                 failures += 1;
@@ -135,7 +135,7 @@ async fn list(remote: &RemoteRuntime) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for image in remote.list_images().await? {
         let id: String = image.id.trim_start_matches("sha256:").chars().take(12).collect();
-        rows.extend(names_of(&image).into_iter().map(|name| [name, id.clone(), format_size(image.size)]));
+        rows.extend(names_of(&image).into_iter().map(|name| [name, id.clone(), ByteSize(image.size).to_string()]));
     }
     rows.sort();
     crate::output::print_table(["NAME", "ID", "SIZE"], rows.into_iter());

@@ -11,13 +11,14 @@ use ::import::{
 };
 use agent::start_check::CheckOccasion;
 use anyhow::Context as _;
+use bytesize::ByteSize;
 use client::ObjectKey;
 use config::from_k3s::moved::{self, MovedSettings, NewMachine};
 use config::from_k3s::old_nodes::{LostSetting, NewCluster, lost_settings};
 use config::import::{ImportArguments, ImportCommand, ImportFilesOptions};
 use config::joining::AdminOptions;
 use futures::future::LocalBoxFuture;
-use indicatif::{HumanBytes, ProgressBar};
+use indicatif::ProgressBar;
 
 use crate::local_server::LocalServer;
 use crate::local_service::LocalService;
@@ -232,7 +233,7 @@ impl ProgressDisplay {
             }
             ImportProgress::Activity(text) => text,
             ImportProgress::Copying { claim, done, total } => {
-                format!("{claim}: copying, {} of about {}", HumanBytes(done), HumanBytes(total.max(done)))
+                format!("{claim}: copying, {} of about {}", ByteSize(done), ByteSize(total.max(done)))
             }
         };
         match &self.bar {

@@ -9,7 +9,6 @@ mod survival;
 pub(crate) mod volume_drill;
 pub(crate) mod volume_place;
 
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 

@@ -4,9 +4,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use admin_api::paths::STORE_PATH;
-use admin_api::store::{StoreReport, format_size};
+use admin_api::store::StoreReport;
 use anyhow::bail;
 use backup::keeper::snapshot_directory;
+use bytesize::ByteSize;
 use config::joining::AdminOptions;
 use config::store::{StoreCommand, StoreOutputFormat};
 use futures::future::LocalBoxFuture;
@@ -62,10 +63,10 @@ fn report(store: &StoreReport) -> (String, Vec<String>) {
             "{name:<24} {:>12} {:>9} {:>10} {:>10} {:>10} {:>10} {:>9} {digest:<9} {}",
             own.revision,
             own.keys,
-            format_size(own.bytes),
-            format_size(own.history_bytes),
-            format_size(own.log_bytes),
-            format_size(own.checkpoint_bytes),
+            ByteSize(own.bytes),
+            ByteSize(own.history_bytes),
+            ByteSize(own.log_bytes),
+            ByteSize(own.checkpoint_bytes),
             own.fsyncs,
             state.as_deref().unwrap_or("ok"),
         );
@@ -121,7 +122,7 @@ fn listing(files: &[VerifiedFile]) -> String {
     let mut text = String::new();
     for file in files {
         let state = if file.problems.is_empty() { "ok" } else { "damaged" };
-        let _ = writeln!(text, "{:<8} {:<24} {:>10}  {}", state, file.file, format_size(file.bytes), file.contents);
+        let _ = writeln!(text, "{:<8} {:<24} {:>10}  {}", state, file.file, ByteSize(file.bytes), file.contents);
         for problem in &file.problems {
             let place = problem.offset.map(|offset| format!("at offset {offset}: ")).unwrap_or_default();
             let _ = writeln!(text, "         {place}{}", problem.detail);

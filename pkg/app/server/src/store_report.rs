@@ -2,7 +2,8 @@
 
 use admin_api::problem::{Problem, area};
 use admin_api::remedies;
-use admin_api::store::{StoreMember, StoreReport, StoreStatistics, format_size};
+use admin_api::store::{StoreMember, StoreReport, StoreStatistics};
+use bytesize::ByteSize;
 use storage::{StateReport, Storage};
 
 /// The version that this server reports to the others, with the commit if the build knows it.
@@ -83,7 +84,7 @@ pub fn warnings(storage: &Storage) -> Vec<String> {
 pub fn almost_full(storage: &Storage) -> Option<Problem> {
     let own = storage.statistics();
     let used = own.store.bytes + own.store.ring_bytes as u64;
-    let message = format!("the store has {} of at most {}", format_size(used), format_size(own.quota_bytes));
+    let message = format!("the store has {} of at most {}", ByteSize(used), ByteSize(own.quota_bytes));
     let remedy = remedies::of_full_store(own.quota_bytes, own.is_limited_by_memory);
     own.is_almost_full.then(|| Problem::new(area::SERVERS, "StoreAlmostFull", "", message, &remedy))
 }

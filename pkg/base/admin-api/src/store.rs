@@ -1,5 +1,6 @@
 //! The response of `/v1-coracle/store`.
 
+use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 
 /// The state of the store on all servers.
@@ -79,7 +80,7 @@ impl StoreReport {
         if own.full && own.limited_by_memory {
             wrong.push("full for the smallest server's memory; delete unused objects, or add memory".to_owned());
         } else if own.full {
-            let quota = format_size(own.quota_bytes);
+            let quota = ByteSize(own.quota_bytes);
             wrong.push(format!("full: --store-quota is {quota}; delete unused objects, or give a larger one"));
         }
         if let Some(cause) = &own.disk_problem {
@@ -87,15 +88,4 @@ impl StoreReport {
         }
         (!wrong.is_empty()).then(|| wrong.join(", "))
     }
-}
-
-/// A number of bytes with a unit.
-pub fn format_size(bytes: u64) -> String {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < units.len() {
-        (value, unit) = (value / 1024.0, unit + 1);
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
 }

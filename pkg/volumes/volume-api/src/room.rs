@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use admin_api::store::format_size;
+use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 
 /// The kernel's own words. A failure that has them is about a full disk, on whichever machine.
@@ -35,7 +35,7 @@ pub struct RoomNeed {
 pub enum Shortage {
     #[error(
         "{} of {} are free, {} stay in reserve, and the job needs at least {} more",
-        format_size(.room.free), format_size(.room.size), format_size(.room.reserve()), format_size(*.needed)
+        ByteSize(.room.free), ByteSize(.room.size), ByteSize(.room.reserve()), ByteSize(*.needed)
     )]
     Bytes { room: DiskRoom, needed: u64 },
     #[error(

@@ -2,10 +2,10 @@
 
 use anyhow::bail;
 use backup::directory::ListedSnapshot;
+use bytesize::ByteSize;
 use config::backups::BackupListOptions;
 use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
-use indicatif::HumanBytes;
 use serde::Serialize;
 use serde_json::json;
 
@@ -91,7 +91,7 @@ fn print_snapshots(rows: Vec<SnapshotRow>) {
     }
 
     let cells = |row: SnapshotRow| {
-        [row.name, row.time, HumanBytes(row.bytes).to_string(), row.places.join(","), row.problem.unwrap_or_default()]
+        [row.name, row.time, ByteSize(row.bytes).to_string(), row.places.join(","), row.problem.unwrap_or_default()]
     };
     print_table(["BACKUP OF ALL OBJECTS", "TIME", "SIZE", "PLACE", "NOTE"], rows.into_iter().map(cells));
     println!();

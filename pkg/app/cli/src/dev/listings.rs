@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Context as _;
+use bytesize::ByteSize;
 use config::dev::PortProtocol;
 use config::store::StoreOutputFormat;
 use dev_cluster::forwarder::{self, ForwardedPort};
@@ -146,6 +147,6 @@ pub async fn images(cluster: &DevCluster, format: StoreOutputFormat) -> anyhow::
     print_list(format, all, ["IMAGE", "SIZE", "WHERE"], |image| {
         let places: Vec<String> =
             image.in_registry.then(|| "registry".to_owned()).into_iter().chain(image.nodes).collect();
-        [image.name, indicatif::HumanBytes(image.bytes).to_string(), places.join(", ")]
+        [image.name, ByteSize(image.bytes).to_string(), places.join(", ")]
     })
 }

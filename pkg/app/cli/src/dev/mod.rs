@@ -10,6 +10,7 @@ mod up;
 use std::os::unix::process::CommandExt as _;
 
 use anyhow::{Context as _, ensure};
+use bytesize::ByteSize;
 use config::dev::{DevClusterCommand, DevCommand};
 use dev_cluster::record::{CONTEXT_PREFIX, DevCluster};
 use dev_cluster::{lifecycle, other_account};
@@ -59,10 +60,7 @@ async fn run_on_cluster(command: DevClusterCommand) -> anyhow::Result<()> {
         DevClusterCommand::Load { images, restart, .. } => images::load(&cluster, &images, restart).await?,
         DevClusterCommand::Prune(_) => {
             choice::running_nodes(&cluster).await?;
-            println!(
-                "Freed {} in the cluster {name}.",
-                indicatif::HumanBytes(dev_cluster::images::prune(&cluster).await?)
-            );
+            println!("Freed {} in the cluster {name}.", ByteSize(dev_cluster::images::prune(&cluster).await?));
         }
         DevClusterCommand::Logs { target, follow } => {
             logs::print(&cluster.log_path(&cluster.node(&target.node)?.name), follow).await?

@@ -7,8 +7,9 @@ use anyhow::{Context as _, bail, ensure};
 use apimachinery::meta::ObjectExt as _;
 use backup::SnapshotHeader;
 use backup_coverage::CoverageGap;
+use bytesize::ByteSize;
 use client::ObjectKey;
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use offsite::RecoveryKey;
@@ -48,7 +49,7 @@ impl fmt::Display for DrilledVolume {
         let Self { claim, time, bytes, problem, .. } = self;
         match (problem, time) {
             (None, Some(time)) => {
-                write!(f, "The backup of {claim} of {time} is whole: {} match their hashes.", HumanBytes(*bytes))
+                write!(f, "The backup of {claim} of {time} is whole: {} match their hashes.", ByteSize(*bytes))
             }
             _ => write!(f, "The backup of {claim} cannot be restored: {}", problem.as_deref().unwrap_or_default()),
         }

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use backup::keeper::snapshot_directory;
+use bytesize::ByteSize;
 use client::{Api, Client, ObjectKey, raw};
 use config::offsite::read_recovery_key;
 use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
-use indicatif::HumanBytes;
 use join::protocol::ClusterInfoResponse;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PostParams;
@@ -60,7 +60,7 @@ fn table_row(backup: &ShelvedBackup) -> [String; 9] {
         repository.claim.namespace.to_string(),
         repository.claim.name.to_string(),
         apimachinery::time::format(copy.backup.time),
-        HumanBytes(copy.bytes).to_string(),
+        ByteSize(copy.bytes).to_string(),
         copy.method.as_str().to_owned(),
         repository.volume.clone(),
         copy.id.clone(),
@@ -232,7 +232,7 @@ impl BackupCatalogue {
                 println!("The backup {} of {} is deleted.", copy.id, name.claim);
             }
             match freed {
-                Ok(bytes) => println!("That has freed {}.", HumanBytes(bytes)),
+                Ok(bytes) => println!("That has freed {}.", ByteSize(bytes)),
                 Err(error) => eprintln!("warning: some of the room is not free yet: {error}"),
             }
 

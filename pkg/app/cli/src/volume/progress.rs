@@ -4,8 +4,9 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use bytesize::ByteSize;
 use client::{Cached as _, ObjectKey};
-use indicatif::{HumanBytes, ProgressBar};
+use indicatif::ProgressBar;
 use volume_api::job::Progress;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{
@@ -21,7 +22,7 @@ const TICK: Duration = Duration::from_millis(200);
 fn describe(progress: Option<&Progress>) -> Option<String> {
     progress.filter(|it| !it.activity.is_empty()).map(|it| match it.total {
         0 => it.activity.clone(),
-        total => format!("{}, {} of {}", it.activity, HumanBytes(it.done.min(total)), HumanBytes(total)),
+        total => format!("{}, {} of {}", it.activity, ByteSize(it.done.min(total)), ByteSize(total)),
     })
 }
 

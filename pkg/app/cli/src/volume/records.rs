@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
 use apimachinery::time::format;
+use bytesize::ByteSize;
 use config::volumes::{ClaimSelection, StandbyOptions};
 use failover::storage::STANDBY;
-use indicatif::HumanBytes;
 use volume_api::backup_request::BackupLifetime;
 use volume_api::job::CopyMethod;
 use volume_api::record::Beginning;
@@ -76,7 +76,7 @@ fn backup_result(volume: &LocalVolume, selection: &ClaimSelection) -> Option<Res
                 CopyMethod::Frozen => format!("its pods paused for {} ms", copy.pause_millis),
                 CopyMethod::Live => "its pods ran meanwhile".to_owned(),
             };
-            Ok(format!("backed up {} as of {}; {how}", HumanBytes(copy.bytes), format(copy.time)))
+            Ok(format!("backed up {} as of {}; {how}", ByteSize(copy.bytes), format(copy.time)))
         }
     })
 }

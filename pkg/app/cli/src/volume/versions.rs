@@ -3,9 +3,9 @@
 use anyhow::{bail, ensure};
 use apimachinery::stored_time::is_in_future;
 use apimachinery::time::format;
+use bytesize::ByteSize;
 use client::{Client, ObjectKey};
 use config::volumes::BackupPlaceOptions;
-use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
 use volume_api::backup_objects::BackupOccasion;
@@ -72,7 +72,7 @@ impl VersionRow {
     }
 
     fn cells(self) -> [String; 8] {
-        let size = self.bytes.map(|bytes| HumanBytes(bytes).to_string());
+        let size = self.bytes.map(|bytes| ByteSize(bytes).to_string());
         let [time, size, node] =
             [self.time.map(format), size, self.node].map(|it| it.unwrap_or_else(|| "-".to_owned()));
         [self.namespace, self.claim, self.id, self.kind.to_owned(), time, size, node, self.notes.join(", ")]
