@@ -21,7 +21,7 @@ fn sudo_user() -> Option<u32> {
 pub fn cluster_names() -> Vec<String> {
     if caller::is_root() {
         // The names only improve a message.
-        let home = caller::sudo_home().unwrap_or_default();
+        let home = sudo_user().and_then(|_| caller::sudo_home().ok()?);
         return home.map(|home| DevCluster::names_in(&home.join(".local/state/coracle-dev"))).unwrap_or_default();
     }
 

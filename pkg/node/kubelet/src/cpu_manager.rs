@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use apimachinery::json;
 use component_base::durable;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -56,7 +55,7 @@ impl CpuManager {
             _ => reservations.cpus.clone(),
         };
         let file = root_dir.join("assigned-cpus.json");
-        let saved = std::fs::read(&file).ok().and_then(|bytes| json::from_slice(&bytes).ok());
+        let saved = kubelet_base::checkpoint::read(&file);
         let mut assigned: Assignments = saved.unwrap_or_default();
         // After a change of the machine or the reservation, such pods get other CPUs.
         let usable = topology.as_ref().map(|topology| topology.all().without(&reserved)).unwrap_or_default();

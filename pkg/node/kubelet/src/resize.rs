@@ -6,7 +6,6 @@ mod allocations;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use apimachinery::json;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
