@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use component_base::backoff::Backoff;
-use component_base::durable;
 use component_base::watcher::PathWatcher;
+use component_base::{durable, files};
 use tunnel::AgentEnd;
 use tunnel::machine::MachineState;
 
@@ -29,10 +29,10 @@ pub struct CopyCheck {
 }
 
 impl CopyCheck {
-    pub fn new(node: &LocalNode, has_server: bool) -> Self {
+    pub fn new(node: &LocalNode, has_server: bool) -> std::io::Result<Self> {
         let file = node.data_dir.join("agent/cluster/refused");
         // Only a copy has the file.
-        let saved = std::fs::read_to_string(&file).unwrap_or_default();
+        let saved = files::read_text(&file)?.unwrap_or_default();
         let earlier_winner = saved.trim().strip_prefix(&format!("{} ", node.name)).map(str::to_owned);
 
         let state = match earlier_winner {
@@ -40,12 +40,12 @@ impl CopyCheck {
             None if has_server => MachineState::Starting,
             None => MachineState::Active,
         };
-        Self {
+        Ok(Self {
             end: AgentEnd::new(state, node.kubelet_inlet.sender.clone()),
             node: node.name.clone(),
             file,
             earlier_winner,
-        }
+        })
     }
 
     /// Returns whether the node may start.

@@ -156,7 +156,7 @@ async fn serve(node: &LocalNode, checked: CheckedNode, joined: JoinedNode, serve
     let connector = tunnel::ServerConnector::new(pki::tls::client_config(roots, Some(&identity))?);
     api_endpoints::start(node, connector.clone(), joined.servers(), server.clone(), &connections);
     local_api::start(node.options.lb_server_port, joined.servers(), &connections);
-    let copies = CopyCheck::new(node, joined.is_accepted());
+    let copies = CopyCheck::new(node, joined.is_accepted())?;
     let keeper = TunnelKeeper {
         end: copies.end.clone(),
         connector,

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use cni::bridge_filter;
-use component_base::durable;
+use component_base::{durable, files};
 use host::cgroups;
 use host::finding::HostCheckResult;
 use host::network_trial::NetworkUse;
@@ -48,7 +48,7 @@ fn record_sysctls(node: &LocalNode, network: &NetworkUse) -> anyhow::Result<()> 
     }
     if network.has_own_pod_network() || !to_undo.is_empty() {
         let file = run_dir.join("sysctls");
-        let mut lines = fs::read_to_string(&file).unwrap_or_default();
+        let mut lines = files::read_text(&file)?.unwrap_or_default();
         for (name, value) in to_undo {
             if !lines.split_whitespace().any(|word| word == name) {
                 lines += &format!("{name} {value}\n");

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use admin_api::service::ServiceManager;
 use anyhow::{Context as _, anyhow, ensure};
+use apimachinery::text;
 use component_base::{durable, programs};
 use config::config_file::drop_in_directory;
 use config::effective::EffectiveSettings;
@@ -72,12 +73,12 @@ impl LocalService {
     }
 
     /// The last file in the drop-in directory that has this key.
-    pub fn drop_in_with(&self, key: &str) -> Option<PathBuf> {
-        let files = fs::read_dir(self.drop_in_named("")).ok()?.flatten().map(|entry| entry.path());
-        let has_key = |text: String| text.lines().any(|line| line.split_once(':').is_some_and(|(own, _)| own == key));
-        files
-            .filter(|file| file.extension() == Some("yaml".as_ref()) && fs::read_to_string(file).is_ok_and(has_key))
-            .max()
+    pub fn drop_in_with(&self, key: &str) -> std::io::Result<Option<PathBuf>> {
+        let has_key = |text: &str| text.lines().any(|line| line.split_once(':').is_some_and(|(own, _)| own == key));
+        let all = files::local(&[self.drop_in_named("")])?.into_iter();
+        let with_key =
+            all.filter(|(file, bytes)| file.extension() == Some("yaml".as_ref()) && has_key(&text::decode(bytes)));
+        Ok(with_key.map(|(file, _)| file).max())
     }
 
     /// Writes to a file in the drop-in directory, and keeps that file's other keys.
@@ -90,7 +91,8 @@ impl LocalService {
         let config = PathBuf::from(self.setting("config"));
         config::recovery_file::keep_files(&mut added, config.parent().unwrap_or(&config))?;
 
-        let earlier = if file.exists() { fs::read_to_string(file)? } else { String::new() };
+        let earlier = component_base::files::read(file)?.unwrap_or_default();
+        let earlier = text::read(&earlier).with_context(|| file.display().to_string())?;
         let is_kept = |line: &&str| line.split_once(':').is_none_or(|(key, _)| !added.contains_key(key));
         let mut lines: Vec<String> = earlier.lines().filter(is_kept).map(str::to_owned).collect();
         for (key, text) in added {

@@ -32,7 +32,8 @@ pub fn controllers(options: ControllerOptions) -> LocalBoxFuture<'static, anyhow
         let client = connect(kubeconfig, "kube-controller-manager").await?;
         let root_ca_pem = match &options.root_ca_file {
             Some(file) => {
-                std::fs::read_to_string(file).with_context(|| format!("--root-ca-file {}", file.display()))?
+                let bytes = std::fs::read(file).with_context(|| format!("--root-ca-file {}", file.display()))?;
+                apimachinery::text::decode(&bytes).into_owned()
             }
             None => client::authority(kubeconfig).context("give --root-ca-file")?,
         };

@@ -98,10 +98,11 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
     if !runs && first != "server" && !is_of_cluster && !ADMIN_COMMANDS.contains(&first.as_str()) {
         return Ok(ExpandedCommandLine { arguments, notes: Vec::new() });
     }
-    let files = files(&path, explicit)?;
-    // The file may hold a token. Users with a kubeconfig of their own need no access to it.
-    let is_closed = !runs && !explicit && files.iter().any(|file| is_private(file));
-    let mut settings = if is_closed { Settings::new() } else { merged(&files)? };
+    // The files may hold a token. Users with a kubeconfig of their own need no access to them.
+    let is_closed = !runs
+        && !explicit
+        && (is_private(&drop_in_directory(&path)) || files(&path, explicit)?.iter().any(|file| is_private(file)));
+    let mut settings = if is_closed { Settings::new() } else { merged(&files(&path, explicit)?)? };
     if !runs && !is_closed && command.get_arguments().any(|flag| flag.get_id() == "etcd_s3") {
         let (line, _) = insert(cli, arguments.clone(), &settings, runs);
         cluster_bucket::add(command, &plain_switches(cli, line.arguments), &mut settings);
@@ -205,7 +206,7 @@ pub fn values_of(file: Option<&Path>, key: &str) -> Option<Vec<String>> {
 pub fn unread_drop_ins(file: Option<&Path>) -> Vec<String> {
     let path = file.map_or_else(|| config_path(&[]).0, Path::to_owned);
     let warning = |file: &std::path::PathBuf| format!("{} is not read; let its name end in .yaml", file.display());
-    skipped_drop_ins(&path).iter().map(warning).collect()
+    skipped_drop_ins(&path).map_or_else(|error| vec![error.to_string()], |files| files.iter().map(warning).collect())
 }
 
 fn is_private(file: &Path) -> bool {
@@ -372,6 +373,11 @@ mod tests {
     fn a_missing_file_is_an_error_only_if_it_was_named() {
         assert!(files(Path::new("/nonexistent/config.yaml"), false).expect("fine").is_empty());
         assert!(files(Path::new("/nonexistent/config.yaml"), true).is_err());
+
+        let directory = tempfile::tempdir().expect("a directory");
+        std::os::unix::fs::symlink("config.yaml.d", directory.path().join("config.yaml.d")).expect("a loop");
+        let error = files(&directory.path().join("config.yaml"), false).expect_err("unreadable").to_string();
+        assert!(error.starts_with("cannot read") && error.contains("config.yaml.d"), "{error}");
     }
 
     #[test]

@@ -40,25 +40,25 @@ pub fn config_path_or(arguments: &[OsString], variable: Option<OsString>) -> (Pa
 /// The configuration file and its drop-ins, in the order in which they apply.
 pub fn files(path: &Path, explicit: bool) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    if path.exists() {
+    if component_base::files::optional(path, path.metadata())?.is_some() {
         found.push(path.to_owned());
     } else if explicit {
         bail!("--config {}: no such file", path.display());
     }
-    found.extend(beside(path, is_drop_in));
+    found.extend(beside(path, is_drop_in)?);
     Ok(found)
 }
 
 /// The files whose ending has capital letters. Reading them now would change the settings of existing machines.
-pub fn skipped_drop_ins(path: &Path) -> Vec<PathBuf> {
+pub fn skipped_drop_ins(path: &Path) -> io::Result<Vec<PathBuf>> {
     beside(path, |file| !is_drop_in(file) && is_drop_in(file.as_os_str().to_ascii_lowercase().as_ref()))
 }
 
-fn beside(path: &Path, is_wanted: fn(&Path) -> bool) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(drop_in_directory(path)).into_iter().flatten().flatten();
+fn beside(path: &Path, is_wanted: fn(&Path) -> bool) -> io::Result<Vec<PathBuf>> {
+    let entries = component_base::files::entries(drop_in_directory(path))?.into_iter();
     let mut files = Vec::from_iter(entries.map(|entry| entry.path()).filter(|file| is_wanted(file)));
     files.sort();
-    files
+    Ok(files)
 }
 
 pub fn drop_in_directory(path: &Path) -> PathBuf {

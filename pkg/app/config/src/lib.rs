@@ -465,7 +465,7 @@ pub struct CheckOptions {
 }
 
 fn parse_group(text: &str) -> Result<u32, String> {
-    let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
+    let groups = component_base::files::read_text("/etc/group").map_err(|error| error.to_string())?.unwrap_or_default();
     let listed = groups.lines().find_map(|line| line.strip_prefix(text)?.strip_prefix(':')?.split(':').nth(1));
     listed.unwrap_or(text).parse().map_err(|_| "no such group in /etc/group".to_owned())
 }

@@ -216,7 +216,10 @@ fn of_flags(flags: &OidcOptions) -> anyhow::Result<(AuthenticationConfiguration,
         bail!("oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set");
     };
     let authorities = match &flags.oidc_ca_file {
-        Some(file) => std::fs::read_to_string(file).with_context(|| format!("--oidc-ca-file {}", file.display()))?,
+        Some(file) => {
+            let bytes = std::fs::read(file).with_context(|| format!("--oidc-ca-file {}", file.display()))?;
+            apimachinery::text::decode(&bytes).into_owned()
+        }
         None => String::new(),
     };
     let name = flags.oidc_username_claim.as_deref().unwrap_or("sub");

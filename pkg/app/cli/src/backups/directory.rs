@@ -120,7 +120,7 @@ fn configure(plan: &DirectoryPlan) -> anyhow::Result<LocalService> {
         .with_context(|| format!("cannot write to {}", directory.display()))?;
 
     // A recovery may have named the present directory, in a file that is read later.
-    let file = service.drop_in_with(SETTING).unwrap_or_else(|| service.drop_in_named(DROP_IN));
+    let file = service.drop_in_with(SETTING)?.unwrap_or_else(|| service.drop_in_named(DROP_IN));
     let earlier = component_base::files::read(&file)?;
     service.add_settings(&file, &[(SETTING.to_owned(), directory.display().to_string())].into())?;
     if Path::new(&LocalService::of(service.invocation.clone())?.setting(SETTING)) != directory {

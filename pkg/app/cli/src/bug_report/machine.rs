@@ -58,7 +58,7 @@ pub fn secrets() -> Vec<String> {
 
     let files = ["token-file", "agent-token-file"].map(|key| service.setting(key).into());
     for file in files.into_iter().chain([service.data_dir().join("server/token")]).filter(|file| file.is_file()) {
-        secrets.extend(std::fs::read_to_string(file).map(|text| text.trim().to_owned()));
+        secrets.extend(std::fs::read(file).map(|bytes| apimachinery::text::decode(&bytes).trim().to_owned()));
     }
     let inner: Vec<_> = secrets.iter().filter_map(|text| Some(pki::JoinToken::parse(text).ok()?.secret)).collect();
     [secrets, inner].concat()

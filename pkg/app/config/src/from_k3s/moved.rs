@@ -141,7 +141,7 @@ impl MovedSettings {
         ensure!(named.is_none() || config.exists(), "the service of k3s reads {}, which is missing", config.display());
 
         let mut files = config_sources::files(&config, false)?;
-        files.extend(config_sources::skipped_drop_ins(&config));
+        files.extend(config_sources::skipped_drop_ins(&config)?);
         files.sort_by_key(|file| (*file != config, file.clone()));
         for file in &files {
             let name = match *file == config {
@@ -233,7 +233,7 @@ impl MovedSettings {
             let path = self.old_data.join(name);
             // k3s itself writes files whose names begin with a number and its name.
             let is_of_user = |entry: fs::DirEntry| !entry.file_name().to_string_lossy().contains("-k3s-");
-            if path.is_file() || fs::read_dir(&path).into_iter().flatten().flatten().any(is_of_user) {
+            if path.is_file() || component_base::files::entries(&path)?.into_iter().any(is_of_user) {
                 self.left_out.push(format!("{}: {instead}", path.display()));
             }
         }

@@ -13,10 +13,11 @@ use super::table::ROWS;
 impl K3sTranslation {
     /// Reads the `*.conf` files of a directory, by name.
     pub(super) fn kubelet_directory(&mut self, directory: &Path) {
-        let mut files: Vec<PathBuf> = match std::fs::read_dir(directory) {
-            Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
-            Err(error) => return self.problems.push(format!("{}: {error}", directory.display())),
-        };
+        let mut files: Vec<PathBuf> =
+            match std::fs::read_dir(directory).and_then(|all| all.map(|entry| Ok(entry?.path())).collect()) {
+                Ok(files) => files,
+                Err(error) => return self.problems.push(format!("{}: {error}", directory.display())),
+            };
         files.retain(|file| file.extension().is_some_and(|ending| ending == "conf"));
         files.sort();
         files.iter().for_each(|file| self.kubelet_file(file));
