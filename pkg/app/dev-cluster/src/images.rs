@@ -63,7 +63,7 @@ pub struct ListedImage {
 /// The images of these nodes and of the registry.
 pub async fn list(cluster: &DevCluster, nodes: &[DevNode]) -> anyhow::Result<Vec<ListedImage>> {
     let mut all = BTreeMap::new();
-    for (tag, bytes) in RegistryFiles::of(&cluster.directory).sizes() {
+    for (tag, bytes) in RegistryFiles::of(&cluster.directory).sizes()? {
         let name = format!("localhost:{}/{tag}", cluster.registry_port);
         all.insert(name.clone(), ListedImage { name, bytes, in_registry: true, nodes: Vec::new() });
     }

@@ -62,7 +62,9 @@ pub(crate) fn read(top: &FileField<'_>, context: &FileContext, request: &mut Clu
         let Some(path) = item.text().map(|path| context.file_directory.join(context.expand_home(path))) else {
             continue;
         };
-        for file in if path.is_dir() { addons::files::list(&path).files } else { vec![path] } {
+        let files =
+            if path.is_dir() { item.accept(addons::files::list(&path)).unwrap_or_default().files } else { vec![path] };
+        for file in files {
             if let Some(text) = read_named(&file, &item) {
                 request.add_manifest(file.display().to_string(), text, &item);
             }

@@ -53,12 +53,7 @@ fn is_from_debian_package(program: &Path) -> bool {
 
 /// Empty if the directory is missing.
 fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    match std::fs::read_dir(directory) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-        listed => listed
-            .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
-            .with_context(|| directory.display().to_string()),
-    }
+    Ok(component_base::files::entries(directory)?.iter().map(std::fs::DirEntry::path).collect())
 }
 
 fn remove_file(file: &Path) -> anyhow::Result<()> {

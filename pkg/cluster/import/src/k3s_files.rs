@@ -53,12 +53,8 @@ impl K3sFiles {
 
 /// The YAML and JSON files below a directory, each also with its relative name.
 fn files_in(directory: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ImportError> {
-    if directory.try_exists().map_err(ImportError::file(directory))? {
-        fs::read_dir(directory).map_err(ImportError::file(directory))?;
-    }
-
     let with_name = |file: PathBuf| Some((file.clone(), file.strip_prefix(directory).ok()?.to_owned()));
-    Ok(files::list(directory).files.into_iter().filter_map(with_name).collect())
+    Ok(files::list(directory).map_err(ImportError::file(directory))?.files.into_iter().filter_map(with_name).collect())
 }
 
 fn is_packaged(name: &Path) -> bool {

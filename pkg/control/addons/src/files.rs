@@ -20,15 +20,15 @@ pub struct ManifestListing {
 }
 
 /// Leaves out hidden entries, and a file `NAME` beside which there is a `NAME.skip`.
-pub fn list(directory: &Path) -> ManifestListing {
+pub fn list(directory: &Path) -> io::Result<ManifestListing> {
     let mut listing = ManifestListing::default();
-    add(&mut listing, directory, 0);
-    listing
+    add(&mut listing, directory, 0)?;
+    Ok(listing)
 }
 
-fn add(listing: &mut ManifestListing, directory: &Path, depth: usize) {
+fn add(listing: &mut ManifestListing, directory: &Path, depth: usize) -> io::Result<()> {
     listing.directories.push(directory.to_owned());
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let entries = component_base::files::entries(directory)?.into_iter();
     let visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
     let mut paths: Vec<PathBuf> = visible.map(|entry| entry.path()).collect();
     paths.sort();
@@ -37,11 +37,12 @@ fn add(listing: &mut ManifestListing, directory: &Path, depth: usize) {
             .extension()
             .is_some_and(|ending| ["yaml", "yml", "json"].iter().any(|one| ending.eq_ignore_ascii_case(one)));
         if path.is_dir() && depth < DEPTH_MAX {
-            add(listing, &path, depth + 1);
+            add(listing, &path, depth + 1)?;
         } else if is_manifest && path.is_file() && !path.with_added_extension("skip").exists() {
             listing.files.push(path);
         }
     }
+    Ok(())
 }
 
 pub fn read(file: &Path) -> io::Result<Vec<u8>> {
@@ -75,7 +76,7 @@ mod tests {
             fs::write(directory.path().join(name), "").expect("written");
         }
         assert_eq!(
-            list(directory.path()).files,
+            list(directory.path()).expect("readable").files,
             ["a.yaml", "b/x.yml", "c.json", "e.YAML"].map(|name| directory.path().join(name))
         );
     }

@@ -96,7 +96,9 @@ pub fn run(config: ManifestsConfig) -> BoxFuture<'static, io::Result<()>> {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             std::fs::create_dir_all(&config.directory)?;
-            let watcher = PathWatcher::new(files::list(&config.directory).directories)?;
+            // `sync` reports a directory that cannot be listed.
+            let directories = files::list(&config.directory).map(|listing| listing.directories);
+            let watcher = PathWatcher::new(directories.unwrap_or_else(|_| vec![config.directory.clone()]))?;
             while changes.0.try_next().is_some() || changes.1.try_next().is_some() {}
             let histories: Vec<_> =
                 records.store().list().iter().filter_map(|one| manifest_records::parse(one)).collect();
@@ -127,10 +129,12 @@ async fn sync(
     has_import_started: bool,
     attempts: &mut HashMap<String, ApplyAttempt>,
 ) -> bool {
+    // Listed again, so that no file arrives unseen between the listing and the watch.
+    let listing = component_base::files::or_problem(&config.directory, files::list(&config.directory));
+    let Some(listing) = listing else { return false };
     let mut before = std::mem::take(attempts);
     let mut failed = Vec::new();
-    // Listed again, so that no file arrives unseen between the listing and the watch.
-    for file in files::list(&config.directory).files {
+    for file in listing.files {
         let name = file.strip_prefix(&config.directory).unwrap_or(&file).display().to_string();
         if !has_import_started && file.with_added_extension(files::AFTER_IMPORT).exists() {
             let message = format!("{name} waits for `coracle import start`");
@@ -248,8 +252,7 @@ pub fn apply_once<'a>(client: &'a Client, text: &'a str) -> BoxFuture<'a, Result
 
 /// Applies all objects that it can, and names the others.
 async fn apply_file(client: &Client, bytes: &[u8]) -> Result<(), String> {
-    let text = apimachinery::text::read(bytes).map_err(|error| error.to_string())?;
-    let documents = apimachinery::decode::decode_yaml_documents(&text).map_err(|error| error.message().to_owned())?;
+    let documents = documents_in(bytes)?;
     let is_list = |document: &Value| document.str_at("kind").ends_with("List") && document["items"].is_array();
     let objects =
         documents.iter().flat_map(|one| if is_list(one) { one.array_at("items") } else { std::slice::from_ref(one) });
@@ -263,7 +266,18 @@ async fn apply_file(client: &Client, bytes: &[u8]) -> Result<(), String> {
     let more = problems.len().saturating_sub(PROBLEMS_SHOWN);
     problems.truncate(PROBLEMS_SHOWN);
     problems.extend((more > 0).then(|| format!("and {more} more")));
-    if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
+    if problems.is_empty() { Ok(()) } else { Err(with_likely_cause(&problems.join("; "), bytes)) }
+}
+
+fn documents_in(bytes: &[u8]) -> Result<Vec<Value>, String> {
+    let text = apimachinery::text::read(bytes).map_err(|error| error.to_string())?;
+    apimachinery::decode::decode_yaml_documents(&text).map_err(|error| error.message().to_owned())
+}
+
+/// An invisible character in the indentation gives valid YAML with another structure, which the API then refuses.
+fn with_likely_cause(problem: &str, bytes: &[u8]) -> String {
+    let spaces = apimachinery::text::check_spaces(&apimachinery::text::decode(bytes));
+    spaces.map_or_else(|cause| format!("{cause}; {problem}"), |()| problem.to_owned())
 }
 
 async fn apply(

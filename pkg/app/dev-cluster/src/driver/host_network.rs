@@ -9,6 +9,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use component_base::files;
 use families::Family;
 use netlink::{Mac, Netlink};
 use serde::{Deserialize, Serialize};
@@ -90,7 +91,7 @@ async fn open_firewalls(cluster: &DevCluster) -> anyhow::Result<()> {
         let line = |verb| format!("firewall-cmd --zone=trusted --{verb}-interface={name}");
         changes.push((line("remove"), line("add")));
     }
-    let mut undo = fs::read_to_string(undo_file(cluster)).unwrap_or_default();
+    let mut undo = files::read_text(undo_file(cluster))?.unwrap_or_default();
     undo.extend(changes.iter().map(|(line, _)| format!("{line}\n")));
     fs::write(undo_file(cluster), undo)?;
     for (_, line) in changes {
@@ -128,7 +129,7 @@ pub(super) async fn remove(cluster: &DevCluster) -> anyhow::Result<()> {
     let name = bridge(cluster);
     Netlink::open()?.delete(&name).await?;
     output(program::command("nft").arg(format!("table ip {name}; delete table ip {name}"))).await?;
-    for line in fs::read_to_string(undo_file(cluster)).unwrap_or_default().lines() {
+    for line in files::read_text(undo_file(cluster))?.unwrap_or_default().lines() {
         // A reload of the firewall may have removed the rule.
         let _ = run(line).await;
     }
@@ -142,7 +143,7 @@ pub(super) async fn remove(cluster: &DevCluster) -> anyhow::Result<()> {
 
 /// Forwarding stays on while there is a newer bridge: that of another cluster, or of a program that found it on.
 fn put_back_sysctls() -> anyhow::Result<()> {
-    let Ok(bytes) = fs::read(before_file()) else { return Ok(()) };
+    let Some(bytes) = files::read(before_file())? else { return Ok(()) };
     let before: HostBefore = apimachinery::json::from_slice(&bytes)?;
     if bridges().is_subset(&before.bridges) {
         before.sysctls.iter().try_for_each(|(name, value)| fs::write(Path::new("/proc/sys").join(name), value))?;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use apimachinery::text::{read_settings, yaml_as_text};
-use component_base::durable;
+use component_base::{durable, files};
 use config::effective::EffectiveSettings;
 use config::invocation::ServiceInvocation;
 use serde_json::{Value, json};
@@ -47,7 +47,7 @@ impl ServiceSettings {
         let description = &cluster.description;
         let (named_config, flags) = take_config(if node.is_server { &description.server_flags } else { &[] });
         let user_config = Path::new(named_config.unwrap_or(USER_CONFIG));
-        let mut user_files = files_in(&config::config_file::drop_in_directory(user_config), &["yaml", "yml"]);
+        let mut user_files = files_in(&config::config_file::drop_in_directory(user_config), &["yaml", "yml"])?;
         if named_config.is_some() || user_config.exists() {
             user_files.insert(0, user_config.to_owned());
         }
@@ -62,7 +62,7 @@ impl ServiceSettings {
         }
         if !description.containerd.is_empty() {
             let directory = path_setting(node, "containerd-config-dir", USER_CONTAINERD);
-            generated.extend(copies(&files_in(directory, &["toml"]), "containerd.d")?);
+            generated.extend(copies(&files_in(directory, &["toml"])?, "containerd.d")?);
             let patches = description.containerd.iter().enumerate();
             generated
                 .extend(patches.map(|(at, text)| (format!("containerd.d/description-{at:03}.toml"), text.clone())));
@@ -87,7 +87,7 @@ impl ServiceSettings {
         let root = Path::new(GENERATED);
         for directory in ["config.yaml.d", "containerd.d"].map(|name| root.join(name)) {
             fs::create_dir_all(&directory)?;
-            files_in(&directory, &["yaml", "toml"]).into_iter().try_for_each(fs::remove_file)?;
+            files_in(&directory, &["yaml", "toml"])?.into_iter().try_for_each(fs::remove_file)?;
         }
         for (name, text) in &self.generated {
             durable::write_private(&root.join(name), text.as_bytes())?;
@@ -120,7 +120,7 @@ fn defaults(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<Value> {
     let second_address = network::ipv6_address(node).map(|address| format!(",{address}")).unwrap_or_default();
     // A server refuses any token but its own, which a rotation or the user's file may have replaced.
     let has_other_token =
-        fs::read_to_string(format!("{DATA_DIR}/server/token")).is_ok_and(|own| !own.contains(&cluster.token));
+        files::read_text(format!("{DATA_DIR}/server/token"))?.is_some_and(|own| !own.contains(&cluster.token));
     Ok(json!({
         "node-name": node.name,
         "node-ip": format!("{}{second_address}", node.address),
@@ -184,12 +184,11 @@ fn take_config(flags: &[String]) -> (Option<&str>, Vec<&str>) {
     (file, others)
 }
 
-fn files_in(directory: &Path, endings: &[&str]) -> Vec<PathBuf> {
-    let mut files: Vec<PathBuf> =
-        fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+fn files_in(directory: &Path, endings: &[&str]) -> std::io::Result<Vec<PathBuf>> {
+    let mut files: Vec<PathBuf> = files::entries(directory)?.iter().map(fs::DirEntry::path).collect();
     files.retain(|file| file.extension().is_some_and(|own| endings.iter().any(|ending| own == *ending)));
     files.sort();
-    files
+    Ok(files)
 }
 
 /// The copies keep the order of the files, and come before the description's.

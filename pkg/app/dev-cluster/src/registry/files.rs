@@ -7,8 +7,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use axum::body::Body;
-use component_base::durable;
 use component_base::task::spawn_blocking;
+use component_base::{durable, files};
 use digest_io::IoWrapper;
 use futures::StreamExt as _;
 use sha2::{Digest as _, Sha256};
@@ -131,7 +131,7 @@ impl RegistryFiles {
 
     /// The digest and the media type.
     pub fn manifest(&self, name: &str, reference: &str) -> Result<(String, String)> {
-        let read = |file| fs::read_to_string(file).map_err(|_| RegistryError::NoManifest);
+        let read = |file: PathBuf| files::read_text(file)?.ok_or(RegistryError::NoManifest);
         let digest = match reference.contains(':') {
             true => reference.to_owned(),
             false => read(self.repository(name)?.join(file_name(reference)?))?,
@@ -141,7 +141,7 @@ impl RegistryFiles {
     }
 
     pub fn tags(&self, name: &str) -> Result<Vec<String>> {
-        let entries = fs::read_dir(self.repository(name)?).into_iter().flatten().flatten();
+        let entries = files::entries(self.repository(name)?)?.into_iter();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let mut tags: Vec<String> = names.filter(|tag| !durable::is_temporary(tag)).collect();
         tags.sort();

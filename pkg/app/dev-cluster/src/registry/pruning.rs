@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use component_base::durable;
+use component_base::{durable, files};
 use serde_json::Value;
 
-use super::files::RegistryFiles;
+use super::files::{RegistryError, RegistryFiles};
 
 /// A younger file without a manifest may belong to a push that is under way.
 const PUSH_LIMIT: Duration = Duration::from_secs(3600);
@@ -31,7 +31,7 @@ impl StoredFile {
     }
 }
 
-fn files_in(directory: &Path) -> Vec<StoredFile> {
+fn files_in(directory: &Path) -> io::Result<Vec<StoredFile>> {
     let stored = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok().filter(|name| !durable::is_temporary(name))?;
         let metadata = entry.metadata().ok()?;
@@ -42,30 +42,30 @@ fn files_in(directory: &Path) -> Vec<StoredFile> {
             written: metadata.modified().ok()?,
         })
     };
-    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(stored).collect()
+    Ok(files::entries(directory)?.into_iter().filter_map(stored).collect())
 }
 
 impl RegistryFiles {
     /// Each `REPOSITORY:TAG` with its bytes.
-    pub fn sizes(&self) -> Vec<(String, u64)> {
+    pub fn sizes(&self) -> io::Result<Vec<(String, u64)>> {
         let mut all = Vec::new();
-        for repository in files_in(&self.0.join("tags")) {
-            for tag in files_in(&repository.path) {
-                let blobs = self.reachable(Vec::from_iter(fs::read_to_string(&tag.path)));
+        for repository in files_in(&self.0.join("tags"))? {
+            for tag in files_in(&repository.path)? {
+                let blobs = self.reachable(Vec::from_iter(files::read_text(&tag.path)?))?;
                 let sizes = blobs.iter().filter_map(|digest| Some(self.blob(digest).ok()?.metadata().ok()?.len()));
                 all.push((format!("{}:{}", repository.name, tag.name), sizes.sum()));
             }
         }
-        all
+        Ok(all)
     }
 
     /// Keeps the `used` images and the newest tag of each repository. Returns the freed bytes.
     pub fn prune(&self, used: &[String]) -> io::Result<u64> {
-        let manifests = files_in(&self.0.join("manifests"));
+        let manifests = files_in(&self.0.join("manifests"))?;
         let mut roots: Vec<String> =
             used.iter().filter_map(|image| Some(image.split_once('@')?.1.to_owned())).collect();
-        for repository in files_in(&self.0.join("tags")) {
-            let tags = files_in(&repository.path);
+        for repository in files_in(&self.0.join("tags"))? {
+            let tags = files_in(&repository.path)?;
             let newest = tags.iter().map(|tag| tag.written).max();
             for tag in tags {
                 let ending = format!("/{}:{}", repository.name, tag.name);
@@ -77,9 +77,10 @@ impl RegistryFiles {
             }
         }
 
-        let kept = self.reachable(roots);
-        let complete = self.reachable(manifests.iter().map(StoredFile::digest).collect());
-        let all = manifests.into_iter().chain(files_in(&self.0.join("blobs"))).chain(files_in(&self.0.join("uploads")));
+        let kept = self.reachable(roots)?;
+        let complete = self.reachable(manifests.iter().map(StoredFile::digest).collect())?;
+        let all =
+            manifests.into_iter().chain(files_in(&self.0.join("blobs"))?).chain(files_in(&self.0.join("uploads"))?);
         let mut freed = 0;
         for file in all {
             if !kept.contains(&file.digest()) && (complete.contains(&file.digest()) || file.is_abandoned()) {
@@ -91,20 +92,24 @@ impl RegistryFiles {
     }
 
     /// These manifests, and all that they name.
-    fn reachable(&self, mut manifests: Vec<String>) -> BTreeSet<String> {
+    fn reachable(&self, mut manifests: Vec<String>) -> io::Result<BTreeSet<String>> {
         let digest_of = |descriptor: &Value| descriptor["digest"].as_str().map(str::to_owned);
         let mut found = BTreeSet::new();
         while let Some(digest) = manifests.pop() {
-            if !found.insert(digest.clone()) || self.manifest("", &digest).is_err() {
+            if !found.insert(digest.clone()) {
                 continue;
             }
-            let Ok(Ok(manifest)) = self.blob(&digest).map(|file| crate::record::read_or_default::<Value>(&file)) else {
-                continue;
+            let file = match self.manifest("", &digest).and_then(|_| self.blob(&digest)) {
+                Ok(file) => file,
+                Err(RegistryError::Io(error)) => return Err(error),
+                Err(_) => continue,
             };
+            let manifest: Value =
+                apimachinery::json::from_slice(&files::read(file)?.unwrap_or_default()).unwrap_or_default();
             let list = |key: &str| manifest[key].as_array().into_iter().flatten();
             manifests.extend(list("manifests").filter_map(digest_of));
             found.extend(list("layers").chain([&manifest["config"]]).filter_map(digest_of));
         }
-        found
+        Ok(found)
     }
 }

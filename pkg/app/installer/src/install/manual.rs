@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::Context as _;
-use component_base::durable;
 pub use component_base::manual::beside;
+use component_base::{durable, files};
 
 use super::bundle;
 use crate::{PROGRAMS, remove_file};
@@ -46,7 +46,7 @@ fn put(file: &Path, contents: &[u8]) -> anyhow::Result<()> {
 
 /// Removes the listed files, and the directories that are empty then.
 pub fn remove(target: &Path) -> anyhow::Result<()> {
-    let Ok(list) = fs::read_to_string(target.join(LIST)) else { return Ok(()) };
+    let Some(list) = files::read_text(target.join(LIST))? else { return Ok(()) };
     for name in list.lines().filter(|name| stays_inside(name)).chain([LIST]).map(PathBuf::from) {
         remove_file(&target.join(&name))?;
         for directory in name.ancestors().skip(1) {

@@ -70,21 +70,22 @@ pub fn run(archive_dir: &Path, arguments: &[String], goes_on: &dyn Fn() -> bool)
     let variables = variables()?;
     let option = |name: &str| variables.get(name).filter(|value| !value.is_empty());
     let root = option("DESTDIR").map(PathBuf::from);
-    let read = |file: PathBuf| text_of(&below(root.as_deref(), &file));
+    let read = |file: PathBuf| component_base::files::read_text(below(root.as_deref(), &file));
 
     let manager = if root.is_some() { Some(ServiceManager::Systemd) } else { ServiceManager::running() };
     let as_role = |role| Service { manager: manager.unwrap_or(ServiceManager::Systemd), role };
-    let earlier_text = |role| read(as_role(role).file()).or_else(|| read(as_role(role).kept_file()));
-    let stored = |role| read(as_role(role).environment_file()).unwrap_or_default();
-    let of_server = as_role(Role::Server).manager.environment_format().variables(&stored(Role::Server)).collect();
-    let usual = usual_role(option("CORACLE_URL"), &of_server, earlier_text(Role::Agent).is_some());
+    let earlier_text =
+        |role| read(as_role(role).file())?.map_or_else(|| read(as_role(role).kept_file()), |text| Ok(Some(text)));
+    let stored = |role| read(as_role(role).environment_file()).map(Option::unwrap_or_default);
+    let of_server = as_role(Role::Server).manager.environment_format().variables(&stored(Role::Server)?).collect();
+    let usual = usual_role(option("CORACLE_URL"), &of_server, earlier_text(Role::Agent)?.is_some());
     let (role, flags) = split_role(arguments, usual)?;
     let service = as_role(role);
     if root.is_none() {
         checks::machine(service, manager.is_some())?;
     }
 
-    let earlier = ServiceDefinition::parse(service, &earlier_text(role).unwrap_or_default(), &stored(role));
+    let earlier = ServiceDefinition::parse(service, &earlier_text(role)?.unwrap_or_default(), &stored(role)?);
     let bin_dir = match option("INSTALL_CORACLE_BIN_DIR").map(PathBuf::from).or(earlier.bin_dir.clone()) {
         Some(chosen) => std::path::absolute(chosen)?,
         None => BIN_DIRS[usize::from(root.is_none() && checks::is_read_only(BIN_DIRS[0].as_ref()))].into(),
@@ -128,11 +129,6 @@ fn variables() -> anyhow::Result<BTreeMap<String, String>> {
         variables.insert(name, value.to_string_lossy().into_owned());
     }
     Ok(variables)
-}
-
-/// A comment in another encoding must not cost the settings of a file.
-fn text_of(file: &Path) -> Option<String> {
-    fs::read(file).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// An upgrade keeps the role. A server knows its own URL; another one may be an agent's command on the wrong machine.

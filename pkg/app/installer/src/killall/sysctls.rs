@@ -4,12 +4,13 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Context as _;
+use component_base::files;
 
 use crate::{entries, remove_file, tell};
 
 /// Then removes the record.
 pub fn put_back_forwarding(run_dir: &Path, has_other_bridge: bool) -> anyhow::Result<()> {
-    let record = fs::read_to_string(run_dir.join("sysctls")).unwrap_or_default();
+    let record = files::read_text(run_dir.join("sysctls"))?.unwrap_or_default();
     // Docker or libvirt may have started later and found forwarding on.
     if has_other_bridge && !record.is_empty() {
         tell("Forwarding of packets stays on, because another program has a bridge here.");
@@ -35,11 +36,13 @@ fn present(name: &str) -> Option<String> {
 /// Unless its present value is the administrator's by now.
 fn put_back(name: &str, value: &str) -> anyhow::Result<()> {
     let Some(present) = present(name).filter(|present| present != value) else { return Ok(()) };
-    let mut files = entries("/etc/sysctl.d".as_ref()).unwrap_or_default();
+    let mut files = entries("/etc/sysctl.d".as_ref())?;
     files.retain(|file| file.extension().is_some_and(|ending| ending == "conf"));
     files.push("/etc/sysctl.conf".into());
-    if files.iter().filter_map(|file| fs::read_to_string(file).ok()).any(|text| sets(&text, name, &present)) {
-        return Ok(());
+    for file in files.iter().filter(|file| !file.is_dir()) {
+        if files::read_text(file)?.is_some_and(|text| sets(&text, name, &present)) {
+            return Ok(());
+        }
     }
 
     fs::write(format!("/proc/sys/{name}"), value).with_context(|| format!("cannot put back {name}"))
