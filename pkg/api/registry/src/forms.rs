@@ -64,9 +64,7 @@ pub fn encode_built_in(resource: &Resource, object: &Value, managed_fields: Opti
     let mut new = NewObject::encode_with(object, managed_fields, attributes::of(resource, object));
     let Some(type_) = stored_type(resource) else { return new };
     if !schema::stored::is_verbatim(type_, &new.body) {
-        let mut object = object.clone();
-        schema::stored::prepare(type_, &mut object);
-        new = NewObject::encode_with(&object, managed_fields, new.attributes);
+        new = NewObject::encode_with(&completed(resource, object.clone()), managed_fields, new.attributes);
         if !schema::stored::is_verbatim(type_, &new.body) {
             return new;
         }

@@ -33,8 +33,6 @@ pub struct WatchQuery {
     pub send_initial_events: Option<bool>,
     /// Whether the request has `continue`, which only lists accept.
     pub continues: bool,
-    /// Returns the objects as they are stored, even if they lack fields.
-    pub as_stored: bool,
 }
 
 /// An event for a watcher.
@@ -59,7 +57,6 @@ pub struct Watch {
     told: u64,
     inner: storage::Watch,
     storage: Storage,
-    as_stored: bool,
     ended: bool,
 }
 
@@ -133,7 +130,6 @@ impl Registry {
             told: from,
             inner,
             storage: self.storage.clone(),
-            as_stored: query.as_stored,
             ended: false,
         })
     }
@@ -193,7 +189,7 @@ impl Watch {
     /// The event, with its object in the current form.
     fn current(&self, event: WatchEvent) -> ApiResult<WatchEvent> {
         match event {
-            WatchEvent::Change { kind, object } if !self.as_stored => {
+            WatchEvent::Change { kind, object } => {
                 forms::current(&self.resource, object).map(|object| WatchEvent::Change { kind, object })
             }
             other => Ok(other),

@@ -1,7 +1,7 @@
 //! Times in the API's notation: `Time` with seconds, `MicroTime` with exactly six fractional digits, both in UTC.
 
+use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use jiff::{Timestamp, Unit};
 
 /// A text that is not a time. Go names the first part of the layout that does not match; for most texts that is the year.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -96,13 +96,6 @@ fn parse_error(text: &str, layout: &'static str) -> TimeError {
     TimeError { text: text.to_owned(), layout }
 }
 
-/// Whole seconds from `then` to `now`, both RFC 3339; `None` if one of them is not a time.
-pub fn seconds_between(then: &str, now: &str) -> Option<i64> {
-    let then = parse(then)?;
-    let now = parse(now)?;
-    now.since((Unit::Second, then)).ok().map(|span| span.get_seconds())
-}
-
 /// Like [`time_zone`], but the name must be spelled as in the IANA database.
 pub fn named_time_zone(name: &str) -> Option<jiff::tz::TimeZone> {
     time_zone(name).filter(|zone| name == "UTC" || zone.iana_name() == Some(name))
@@ -138,7 +131,6 @@ mod tests {
         for bad in ["", "x", "2026-01-02", "2026-01-02 03:04:05Z", "2026-13-02T03:04:05Z", "2026-01-02T03:04:05"] {
             assert!(canonical(bad).is_err(), "{bad}");
         }
-        assert_eq!(seconds_between("2026-01-02T03:04:05Z", "2026-01-02T03:05:06Z"), Some(61));
         assert!(is_canonical(&now_rfc3339()));
         assert_eq!(now_micro().len(), 27);
         let now = now_rfc3339();

@@ -27,8 +27,6 @@ pub struct ItemEncoder {
     pub table: Option<TableOptions>,
     /// Unix seconds, for ages.
     pub now: i64,
-    /// The client gets the objects without the fields that they lack in the store.
-    pub as_stored: bool,
 }
 
 impl ItemEncoder {
@@ -37,14 +35,10 @@ impl ItemEncoder {
         Ok(VersionedResource { resource: &self.resource, version })
     }
 
-    fn served_form(&self, stored: StoredObject) -> ApiResult<StoredObject> {
-        if self.as_stored { Ok(stored) } else { registry::current_form(&self.resource, stored) }
-    }
-
     /// Whole objects in the stored version keep their `apiVersion` and `kind`: the splicer skips them without a copy.
     fn encode(&self, stored: StoredObject) -> ApiResult<Bytes> {
         let (found, media) = (self.found()?, &self.media);
-        let stored = self.served_form(stored)?;
+        let stored = registry::current_form(&self.resource, stored)?;
 
         if render::is_message(*media) {
             return render::message(found, &stored);
@@ -77,7 +71,7 @@ impl ItemEncoder {
             return Ok(self.encode(stored.clone())?.len());
         }
 
-        let (found, stored) = (self.found()?, self.served_form(stored.clone())?);
+        let (found, stored) = (self.found()?, registry::current_form(&self.resource, stored.clone())?);
         // Only the stored form of an object has this length, because other forms are new records.
         match stored.encoding_length().filter(|_| found.is_stored_form()) {
             Some(length) => Ok(length),

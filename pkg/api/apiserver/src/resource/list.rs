@@ -71,7 +71,6 @@ pub fn answer(
         media,
         table,
         now: jiff::Timestamp::now().as_second(),
-        as_stored: options::reads_as_stored(context, found),
     };
     let items = ListItems::new(encoder, page.items)?;
     let untyped = render::is_verbatim(found, media) && is_built_in(found);

@@ -65,13 +65,6 @@ fn selection(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiR
     Ok(SelectionPredicate::parse(found.resource, labels, fields)?.in_version(found.version.name))
 }
 
-/// Whether the client may be the proxy or DNS of an agent of 0.1.0, which cannot read the null lists of an EndpointSlice.
-/// The store has none. Kubernetes' own programs add a version to these names.
-pub fn reads_as_stored(context: &RequestContext<'_>, found: VersionedResource<'_>) -> bool {
-    let agent = context.headers().get(http::header::USER_AGENT);
-    found.resource.group == "discovery.k8s.io" && agent.is_some_and(|agent| agent == "kube-proxy" || agent == "coredns")
-}
-
 pub fn list(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<ListQuery> {
     let query = &context.query;
     let limit = query.number("limit")?.unwrap_or(0);
@@ -96,7 +89,6 @@ pub fn watch(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiR
         allow_bookmarks: query.is_true("allowWatchBookmarks"),
         send_initial_events,
         continues: !query.get("continue").is_empty(),
-        as_stored: reads_as_stored(context, found),
     })
 }
 

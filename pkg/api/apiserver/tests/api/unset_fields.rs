@@ -60,25 +60,7 @@ async fn an_object_of_an_earlier_release_gains_its_nulls_without_a_change() {
 }
 
 #[tokio::test]
-async fn agents_of_the_first_release_get_no_null_lists() {
-    let api = Api::start().await;
-    api.post(SLICES, &json!({ "metadata": { "name": "a" }, "addressType": "IPv4" })).await.expect(201);
-    for (agent, has_null) in [("kube-proxy", false), ("coredns", false), ("kube-proxy/v1.37.0", true)] {
-        let request = |query: &str| {
-            let mut request = api.request("GET", &format!("{SLICES}{query}")).body(Default::default()).unwrap();
-            request.headers_mut().insert("user-agent", agent.parse().unwrap());
-            request
-        };
-        let listed = api.ask(request("")).await.expect(200);
-        let watched = api_fixture::Events::of(api.send(request("?watch=1")).await).next().await.unwrap();
-        for slice in [&listed["items"][0], &watched["object"]] {
-            assert_eq!(slice.get("endpoints").is_some(), has_null, "{agent}: {slice}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn null_pointers_are_served_but_not_stored() {
+async fn null_pointers_are_served_and_stored() {
     let (api, store) = with_store().await;
     let spec = json!({
         "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } },
@@ -88,5 +70,5 @@ async fn null_pointers_are_served_but_not_stored() {
     api.merge(&format!("{CLAIMS}/a"), &json!({ "metadata": { "labels": { "b": "c" } } })).await.expect(200);
     assert_null(&api, CLAIMS, "/spec/dataSourceRef/apiGroup").await;
     let stored = store.get("/registry/core/persistentvolumeclaims/default/a").unwrap().decode();
-    assert_eq!(stored["spec"]["dataSource"], spec["dataSource"]);
+    assert_eq!(stored.pointer("/spec/dataSource/apiGroup"), Some(&Value::Null));
 }

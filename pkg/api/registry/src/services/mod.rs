@@ -2,7 +2,7 @@
 //!
 //! The store decides: a Service is written in one transaction with the records of its addresses and ports, and that
 //! fails if another write has taken one of them. So a failed or interrupted write leaves nothing behind, and a server
-//! keeps no allocation in its memory. Repairs handle manual changes and the writes of older versions. Start reading at
+//! keeps no allocation in its memory. Repairs handle manual changes and old data. Start reading at
 //! [`ServiceAllocations::allocate`].
 
 mod addresses;

@@ -1,12 +1,11 @@
 //! The node ports of Services.
 //!
-//! A port is taken while a stored Service lists it. No other record could say that, because version 0.2.0 writes Services
-//! without one. So nothing releases a port, and none can leak.
+//! A port is taken while a stored Service lists it. So nothing releases a port, and none can leak.
 //!
 //! Each port has a claim in the store, which names the last Service that got it. A write that takes a port replaces the
 //! claim in the same transaction, so only one of several concurrent writes succeeds. Claims are never deleted: a missing
 //! claim could not tell that the port was taken in the meantime. The range limits their number. They are not API
-//! objects, and older versions store them without reading them.
+//! objects.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};

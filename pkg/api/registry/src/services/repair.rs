@@ -1,6 +1,5 @@
-//! Reconciles IPAddress objects and Services. They can differ after manual changes, after the crash of an older version,
-//! which wrote them one after the other, and for Services of versions without IPAddress objects. Runs at startup and,
-//! like upstream's repair, every three minutes.
+//! Reconciles IPAddress objects and Services. They can differ after manual changes, and in old stores and snapshots. Runs at
+//! startup and, like upstream's repair, every three minutes.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,11 +15,9 @@ use storage::StoredObject;
 use super::addresses::{MANAGED_BY, MANAGER, OwningService, has_right_labels};
 use super::finding::RepairFinding;
 use super::{ServiceCidrRanges, stored_services};
-use crate::{Registry, metadata};
+use crate::Registry;
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(180);
-/// An older version may write an address this long before its Service.
-const GRACE_SECONDS: i64 = 60;
 const REPORTER: &str = "ipallocator-repair-controller";
 
 const NOT_ALLOCATED: &str = "ClusterIPNotAllocated";
@@ -103,7 +100,7 @@ impl Registry {
             Some(holder) => {
                 let OwningService { namespace, name } = &holder;
                 let service = services.get(&(namespace.clone(), name.clone()));
-                if service.is_some_and(|service| has(service, address)) || is_young(object) {
+                if service.is_some_and(|service| has(service, address)) {
                     return Ok(());
                 }
                 match service {
@@ -163,10 +160,4 @@ fn judge(
 fn has(service: &Value, address: IpAddr) -> bool {
     let listed = service.array_at("spec/clusterIPs").iter().filter_map(Value::as_str);
     listed.filter_map(|text| text.parse::<IpAddr>().ok()).any(|one| one == address)
-}
-
-/// Returns true if the Service of this address may not have been written yet.
-fn is_young(object: &Value) -> bool {
-    let age = apimachinery::time::seconds_between(object.meta_str("creationTimestamp"), &metadata::now());
-    age.is_some_and(|age| age <= GRACE_SECONDS)
 }

@@ -1,23 +1,21 @@
 //! Finds node ports that several Services have, and gives all but one of them another port.
 //!
-//! Servers of version 0.2.0 gave out ports from their own memory. Their duplicates are in upgraded clusters and in old
-//! snapshots, and they add more while versions mix. So the repair runs at startup, and whenever a Service has a port
-//! without the claim to it. Every server runs it; the claim lets only one of them change a Service.
+//! Old stores and snapshots can have such duplicates. The repair runs at startup and, like upstream's, periodically. Every
+//! server runs it; the claim lets only one of them change a Service.
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::{ApiError, ApiResult};
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
-use storage::{CompanionWrite, EventKind, StoredObject, UpdateChange, UpdateOutcome, WatchEvent};
-use tokio::time::Instant;
+use storage::{CompanionWrite, StoredObject, UpdateChange, UpdateOutcome};
 
-use super::fields::{families, held_ports, ports_mut, spec};
+use super::OwningService;
+use super::fields::{families, ports_mut, spec};
 use super::finding::RepairFinding;
 use super::ports::{PortsInUse, candidates};
 use super::repair::INTERVAL;
-use super::{OwningService, SERVICES};
-use crate::errors::{flatten, from_storage};
+use crate::errors::flatten;
 use crate::{Registry, forms};
 
 const REPORTER: &str = "portallocator-repair-controller";
@@ -49,28 +47,12 @@ enum PortPrecedence {
 }
 
 impl Registry {
-    /// Repairs the node ports at once, after each write of an older server, and periodically. Returns when the store stops or
-    /// the watch falls behind.
+    /// Repairs the node ports at once, and then periodically.
     pub async fn keep_node_ports(&self) -> ApiResult<()> {
-        let mut changes = self.storage.watch(SERVICES, self.revision()).map_err(from_storage)?;
         loop {
             self.repair_node_ports().await?;
-            let due = Instant::now() + INTERVAL;
-            while let Ok(change) = tokio::time::timeout_at(due, changes.next()).await {
-                let Some(Ok(change)) = change else { return Ok(()) };
-                if self.lacks_claim(&change) {
-                    break;
-                }
-            }
-            // One pass handles all pending changes.
-            while let Some(Some(Ok(_))) = changes.next().now_or_never() {}
+            tokio::time::sleep(INTERVAL).await;
         }
-    }
-
-    fn lacks_claim(&self, change: &WatchEvent) -> bool {
-        let holder = OwningService::of_stored(&change.object);
-        let is_claimed = |port| self.services.ports.is_claimed_by(port, &holder);
-        change.kind != EventKind::Deleted && !held_ports(&change.object.decode()).into_iter().all(is_claimed)
     }
 
     /// Moves Services off the ports of others, and writes missing claims.

@@ -1,4 +1,4 @@
-//! Node ports with several servers on one store, and beside an older version that writes no claims.
+//! Node ports with several servers on one store, and old Services without claims.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ impl World {
         port_of(&self.registry.read("", "services", "default", name).unwrap())
     }
 
-    /// Stores a Service as version 0.2.0 does.
+    /// Stores a Service without the claims to its ports.
     async fn unclaimed(&self, service: Value) {
         let key = format!("/registry/core/services/default/{}", service.name());
         self.store
@@ -192,21 +192,14 @@ async fn a_duplicate_port_for_health_checks_moves_with_events() {
 }
 
 #[tokio::test]
-async fn a_duplicate_from_an_older_server_moves_at_once_and_takes_no_traffic() {
+async fn a_claimed_port_stays_even_if_its_duplicate_has_the_traffic() {
     let [a, b] = servers(2).await;
     a.unclaimed(node_port("old", PORT)).await;
     let before = a.registry.read("", "services", "default", "old");
-    let mut claims = a.store.watch("/coracle/node-ports/", a.registry.revision()).unwrap();
-    let story = async {
-        claims.next().await;
-        a.endpoint("new", true).await;
-        a.unclaimed(node_port("new", PORT)).await;
-        claims.next().await;
-    };
-    tokio::select! {
-        ended = b.registry.keep_node_ports() => panic!("{ended:?}"),
-        outcome = tokio::time::timeout(std::time::Duration::from_secs(60), story) => outcome.unwrap(),
-    }
+    b.registry.repair_node_ports().await.unwrap();
+    a.endpoint("new", true).await;
+    a.unclaimed(node_port("new", PORT)).await;
+    b.registry.repair_node_ports().await.unwrap();
     assert_eq!(a.registry.read("", "services", "default", "old"), before);
     assert_eq!(a.port("new"), PORT + 1);
 }

@@ -1,9 +1,7 @@
 //! The checks of the Pod Security Standards. Each returns a short reason and a detail, in upstream's words.
 //!
-//! `hostUsers: false` relaxes none of them. Upstream lets such pods run as root and unmask `/proc` since 1.35, because
-//! all kubelets that it then supports either give a pod its own users or fail it. Agents of Coracle's first release
-//! ignore the field: root in the pod is root on their node. The relaxation would require proof that the cluster has no
-//! such agent.
+//! `hostUsers: false` relaxes none of them. Upstream lets such pods run as root and unmask `/proc` since 1.35. That is
+//! safe only if no kubelet of the cluster ignores the field, and an API server has no proof of that.
 
 use super::level::{LevelVersion, PodSecurityLevel, PodSecurityVersion};
 use super::visit::{CheckedPod, Finding};
