@@ -293,6 +293,12 @@ mod tests {
     }
 
     #[test]
+    fn a_key_in_another_case_is_named() {
+        let error = expand_with(&[("config.yaml", "Node-Name: a\n")], &[]).expect_err("refused").to_string();
+        assert!(error.contains("Node-Name"), "{error}");
+    }
+
+    #[test]
     fn a_no_break_space_in_a_refused_value_is_named() {
         for text in ["debug: true_\n", "write-kubeconfig-mode: 644_\n", "tls-san:\n- a.example_\n"] {
             let error = expand_with(&[("config.yaml", &text.replace('_', "\u{a0}"))], &[]).expect_err(text).to_string();

@@ -55,19 +55,11 @@ mod tests {
 
     #[test]
     fn files_as_people_save_them() {
-        let expected = BTreeMap::from([("node-name".to_owned(), ConfigValue::Texts(vec!["grün".to_owned()]))]);
-        let text = "# first\r\nnode-name: grün\r\n";
-        let wide = |bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
-            "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(bytes).collect()
-        };
-        let marked = format!("\u{feff}{text}").into_bytes();
-        for bytes in [text.as_bytes().to_vec(), marked, wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
-            assert_eq!(parse(&bytes).expect("a good file"), expected, "{bytes:?}");
-        }
+        let texts = |key: &str, text: &str| (key.to_owned(), ConfigValue::Texts(vec![text.to_owned()]));
+        let expected = BTreeMap::from([texts("node-name", "grün"), texts("tls-san", "a.test")]);
+        testkit::assert_saved_forms("node-name: grün\ntls-san:\n  - a.test\n", &expected, parse);
         for empty in ["", "\n", "# only a comment\n", "---\n", "\u{feff}"] {
             assert!(parse(empty.as_bytes()).expect("nothing is no error").is_empty(), "{empty:?}");
         }
-        let latin = parse(b"a: b\nnode-name: gr\xfcn\n").expect_err("no UTF-8").to_string();
-        assert!(latin.contains("UTF-8") && latin.contains("line 2"), "{latin}");
     }
 }

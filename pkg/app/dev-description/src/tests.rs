@@ -66,6 +66,20 @@ fn kubeadm_patch(patch: &str) -> String {
 }
 
 #[test]
+fn files_of_kind_as_people_save_them() {
+    let text = format!("{KIND}name: shop\nnodes:\n  - role: control-plane\n  - role: worker\n");
+    let expected = read(&text);
+    assert_eq!((expected.name.as_deref(), expected.description.nodes.len()), (Some("shop"), 2));
+
+    let read = |bytes: &[u8]| {
+        let mut request = read_file(bytes, &FileContext::default())?;
+        apply_flags(&mut request, &UpOptions::default()).map(|()| request)
+    };
+    testkit::assert_saved_forms(&text, &expected, read);
+    assert_eq!(read(text.replace("nodes", "Nodes").as_bytes()).unwrap(), expected);
+}
+
+#[test]
 fn a_file_of_kind_gives_its_cluster() {
     let same = "
 agents: 1

@@ -326,6 +326,18 @@ mod tests {
     }
 
     #[test]
+    fn files_as_people_save_them() {
+        let text = "archive: a.tgz\nssh:\n  user: admin\nmachines:\n  - {address: a.test, role: server}\n";
+        let read = |bytes: &[u8]| {
+            let text = apimachinery::text::read_settings(bytes).map_err(|error| error.to_string())?;
+            let Machine { login, is_server, .. } = &parse(&text).map_err(|error| error.to_string())?.machines[0];
+            Ok::<_, String>((login.address.clone(), login.user.clone(), *is_server))
+        };
+        testkit::assert_saved_forms(text, &("a.test".to_owned(), Some("admin".to_owned()), true), read);
+        assert!(read(text.replace("ssh", "SSH").as_bytes()).unwrap_err().contains("unknown key \"SSH\""));
+    }
+
+    #[test]
     fn a_machine_gets_the_shared_settings_and_its_own_as_they_were_written() {
         let file = parse(
             "archive: a.tgz\napi-address: api.test:443\nssh: {user: admin, port: 22}\n\

@@ -327,4 +327,14 @@ mod tests {
         }
         assert_eq!(traefik_remedy("example.com/v1", "IngressRoute"), "");
     }
+
+    #[test]
+    fn files_as_people_save_them() {
+        let expected = vec![serde_json::json!({"kind": "ConfigMap", "data": {"a": "grün"}})];
+        testkit::assert_saved_forms("kind: ConfigMap\ndata:\n  a: grün\n", &expected, |bytes| {
+            // The API refuses another structure.
+            documents_in(bytes)
+                .and_then(|read| if read == expected { Ok(read) } else { Err(with_likely_cause("refused", bytes)) })
+        });
+    }
 }

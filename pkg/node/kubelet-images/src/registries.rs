@@ -244,6 +244,15 @@ mod tests {
     }
 
     #[test]
+    fn files_as_people_save_them() {
+        let text = "mirrors:\n  docker.io:\n    endpoint: [m.test]\n";
+        let read = |bytes: &[u8]| Registries::parse(bytes).map(|all| all.mirrors["docker.io"][0].url.clone());
+        let expected = "https://m.test/v2".to_owned();
+        testkit::assert_saved_forms(text, &expected, read);
+        assert_eq!(read(text.replace("mirrors", "Mirrors").as_bytes()).expect("a good file"), expected);
+    }
+
+    #[test]
     fn problems_come_together_and_show_no_password() {
         let text = "mirrors:\n  a.example: {endpoint: [m], rewrite: {'^rancher/(.*)': 'x/$1'}}\n  ../b: {}\n  \
                     c.example: {endpoint: ['https://me:hunter2@m']}\nconfigs:\n  d.example: {tls: {ca_file: /nonexistent}}\n";

@@ -48,8 +48,8 @@ struct ProviderSettings {
     match_images: Vec<String>,
     default_cache_duration: String,
     api_version: String,
-    args: Vec<String>,
-    env: Vec<ProviderVariable>,
+    args: Option<Vec<String>>,
+    env: Option<Vec<ProviderVariable>>,
     token_attributes: Option<IgnoredAny>,
 }
 
@@ -174,7 +174,10 @@ impl CredentialProvider {
     async fn run(&self, image: &str) -> std::io::Result<Vec<u8>> {
         let ProviderSettings { api_version, args, env, .. } = &self.settings;
         let mut command = tokio::process::Command::new(&self.program);
-        command.args(args).envs(env.iter().map(|variable| (&variable.name, &variable.value))).kill_on_drop(true);
+        command
+            .args(args.iter().flatten())
+            .envs(env.iter().flatten().map(|variable| (&variable.name, &variable.value)))
+            .kill_on_drop(true);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         if let Some(messages) = child.stderr.take() {
             component_base::task::spawn(log_messages(self.program.clone(), messages));
