@@ -103,7 +103,9 @@ impl Service {
     pub fn is_installed(self) -> bool {
         match self.manager {
             ServiceManager::Systemd => self.file().exists(),
-            ServiceManager::OpenRc => fs::read_to_string(self.file()).is_ok_and(|script| openrc::is_ours(&script)),
+            ServiceManager::OpenRc => {
+                fs::read(self.file()).is_ok_and(|script| openrc::is_ours(&String::from_utf8_lossy(&script)))
+            }
         }
     }
 

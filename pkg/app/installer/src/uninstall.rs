@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use component_base::cleanup::{Unmount, remove_tree, unmount_below};
 use component_base::programs::answer;
-use component_base::{durable, mountinfo, programs};
+use component_base::{durable, files, mountinfo, programs};
 use migrations::K3S_FILES;
 
 use crate::directories::{NodeDirectories, mounts_inside, resolved};
@@ -57,7 +57,7 @@ pub fn check_data_dir(data: &Path) -> anyhow::Result<bool> {
 pub fn run(directories: &NodeDirectories, fate: DataFate, bin_dir: &Path) -> anyhow::Result<()> {
     let has_data = check_data_dir(&directories.data)?;
     let pods = directories.pods()?;
-    let plugin_files = fs::read_to_string(directories.data.join("agent/cni/installed")).unwrap_or_default();
+    let plugin_files = files::read_text(directories.data.join("agent/cni/installed"))?.unwrap_or_default();
     killall::run(directories, KillScope::Everything)?;
     remove_plugin_files(&plugin_files)?;
 
