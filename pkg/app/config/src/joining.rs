@@ -39,9 +39,6 @@ pub struct AgentOptions {
     /// The parts of servers are accepted, so that both can share a file
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = crate::PARTS, help_heading = "Parts")]
     pub disable: Vec<String>,
-    /// Only servers use it. Agents of 0.3.0 accepted it, and their command lines must still start
-    #[arg(long, value_name = "HOST", hide = true)]
-    pub system_default_registry: Option<String>,
 }
 
 /// A token from the command line, the environment or a file.

@@ -44,12 +44,6 @@ pub enum MachineCommand {
         /// Directory for all state
         directory: PathBuf,
     },
-    /// Unmount everything in directories of a stopped node; the `coracle-killall` of version 0.4.0 runs it
-    #[command(hide = true)]
-    Unmount {
-        /// Directories in which all mounts are the node's own
-        directories: Vec<PathBuf>,
-    },
 }
 
 /// The scripts pass their own arguments after `--`.

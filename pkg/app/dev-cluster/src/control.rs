@@ -38,7 +38,7 @@ pub(crate) enum NodeRequest {
     Import {
         file: PathBuf,
     },
-    /// Returns a [`NodeStatus`]. Nodes of 0.3.0 know neither this request nor the following ones.
+    /// Returns a [`NodeStatus`].
     Status,
     /// Follows the record. Returns the time at which that has restarted the server or agent, if it has.
     Apply,

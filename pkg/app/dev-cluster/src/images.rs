@@ -68,11 +68,6 @@ pub async fn list(cluster: &DevCluster, nodes: &[DevNode]) -> anyhow::Result<Vec
         all.insert(name.clone(), ListedImage { name, bytes, in_registry: true, nodes: Vec::new() });
     }
     for node in nodes {
-        ensure!(
-            cluster.status(node).await.is_some(),
-            "{} runs an older Coracle; stop and start the cluster",
-            node.name
-        );
         let found: Vec<(String, u64)> =
             control::call(&cluster.directory, &node.name, &NodeRequest::Images, control::ANSWER_LIMIT).await?;
         for (name, bytes) in found {

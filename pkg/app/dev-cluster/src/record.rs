@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use component_base::durable;
 use config::dev::{DevDriver, HostMount};
-use dev_description::{ClusterDescription, NodeDescription, NodeRole};
+use dev_description::{ClusterDescription, NodeDescription};
 use futures::future::LocalBoxFuture;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub struct DevCluster {
     pub driver: DevDriver,
     #[serde(default)]
     pub description: ClusterDescription,
-    /// Version 0.3.0 reads only these two, and the description of its clusters follows from the first.
+    /// The processes of version 0.6.0 refuse a record without these two.
     options: FirstOptions,
     binary: PathBuf,
     network: u8,
@@ -62,6 +62,7 @@ pub struct DevCluster {
     pub(crate) other_kubeconfigs: BTreeMap<PathBuf, Vec<String>>,
 }
 
+/// What the oldest records have instead of a description. [`DevCluster::read`] migrates them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct FirstOptions {
     servers: u8,
@@ -72,16 +73,6 @@ struct FirstOptions {
 }
 
 impl FirstOptions {
-    fn of(description: &ClusterDescription) -> Self {
-        Self {
-            servers: description.count(NodeRole::Server),
-            agents: description.count(NodeRole::Agent),
-            mount: description.nodes.first().map(|node| node.mounts.clone()).unwrap_or_default(),
-            image: description.image.clone(),
-            server_flags: description.server_flags.clone(),
-        }
-    }
-
     fn description(&self) -> ClusterDescription {
         let mut description = ClusterDescription::with_nodes(self.servers, self.agents);
         for node in &mut description.nodes {
@@ -149,7 +140,7 @@ impl DevCluster {
         let read = || anyhow::Ok(apimachinery::json::from_slice::<Self>(&fs::read(&file)?)?);
         let mut cluster = read().with_context(|| file.display().to_string())?;
         if cluster.description.nodes.is_empty() {
-            cluster.description = cluster.options.description();
+            cluster.description = std::mem::take(&mut cluster.options).description();
         }
         cluster.description.driver = Some(cluster.driver);
 
@@ -164,8 +155,7 @@ impl DevCluster {
     }
 
     pub(crate) fn save(&self) -> anyhow::Result<()> {
-        let whole = Self { options: FirstOptions::of(&self.description), ..self.clone() };
-        Ok(durable::write_private(&self.directory.join(FILE), &serde_json::to_vec_pretty(&whole)?)?)
+        Ok(durable::write_private(&self.directory.join(FILE), &serde_json::to_vec_pretty(self)?)?)
     }
 
     /// The names of the clusters in a directory, in order.
@@ -282,17 +272,14 @@ impl DevCluster {
         control::call::<()>(&self.directory, &node.name, &NodeRequest::Ping, control::ANSWER_LIMIT).await.is_ok()
     }
 
-    /// `None` if the node is off, or still runs version 0.3.0.
+    /// `None` if the node is off.
     pub(crate) async fn status(&self, node: &DevNode) -> Option<NodeStatus> {
         control::call(&self.directory, &node.name, &NodeRequest::Status, control::ANSWER_LIMIT).await.ok()
     }
 
     /// Whether the node is on, and its server or agent runs.
     pub async fn is_running(&self, node: &DevNode) -> bool {
-        match self.status(node).await {
-            Some(status) => status.is_running,
-            None => self.is_on(node).await,
-        }
+        self.status(node).await.is_some_and(|status| status.is_running)
     }
 
     /// The nodes that are on, and the others.
@@ -352,7 +339,7 @@ pub(crate) fn lock(directory: &Path) -> anyhow::Result<File> {
 pub(crate) mod tests {
     use super::*;
 
-    /// As version 0.3.0 wrote it.
+    /// It needs the migration.
     const FIRST_RECORD: &str = r#"{"name": "dev", "suffix": 1, "driver": "podman", "binary": "/coracle", "network": 2,
         "options": {"servers": 1, "agents": 1, "driver": null, "image": null, "server_flags": ["--config", "/a.yaml", "--debug"],
             "mount": [{"source": "/usr", "target": "/a", "is_read_only": true}]},
@@ -374,7 +361,8 @@ pub(crate) mod tests {
 
         cluster.save().unwrap();
         let saved: serde_json::Value = read_or_default(&directory.path().join(FILE)).unwrap();
-        assert_eq!(saved["options"]["agents"], 1);
+        assert_eq!(saved["description"]["nodes"].as_array().unwrap().len(), 2);
+        assert!(saved["options"]["agents"].is_number() && saved["binary"].is_string(), "0.6.0 reads it");
         assert_eq!(saved["proxies"]["HTTP_PROXY"], "http://proxy.test");
     }
 }

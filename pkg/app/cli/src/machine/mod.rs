@@ -7,8 +7,7 @@ mod rejoin;
 pub(crate) mod removal;
 mod sole_data;
 
-use anyhow::{Context as _, ensure};
-use component_base::cleanup::{Unmount, unmount_below};
+use anyhow::ensure;
 use component_base::clock::{Clock as _, SystemClock};
 use config::joining::AdminOptions;
 use config::machine::{MachineCommand, RemovalAnswers, RemovalOptions};
@@ -35,13 +34,6 @@ pub fn run(command: MachineCommand) -> LocalBoxFuture<'static, anyhow::Result<()
                     backup::restore::set_aside(&directory, SystemClock.wall().as_secs())?;
                 }
                 Ok(())
-            }
-            MachineCommand::Unmount { directories } => {
-                let unmount =
-                    |at| unmount_below(at, Unmount::Completely).or_else(|_| unmount_below(at, Unmount::Lazily));
-                // One failure must not keep the other mounts.
-                let outcomes: Vec<_> = directories.iter().map(|directory| unmount(directory)).collect();
-                outcomes.into_iter().collect::<Result<(), _>>().context("cannot unmount")
             }
         }
     })

@@ -166,9 +166,3 @@ fn a_gate_is_accepted_if_it_is_already_on() {
         assert!(problem.contains(gate) && !problem.contains("ImageVolume"), "{problem}");
     }
 }
-
-#[test]
-fn an_agent_starts_with_the_default_registry_of_its_servers() {
-    let line = ["agent", "--server=https://one.test", "--system-default-registry=hub.test"];
-    Cli::try_parse_from(run(["", ""], &line).expect("a line").arguments).expect("flags");
-}

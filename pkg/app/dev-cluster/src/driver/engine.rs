@@ -63,7 +63,7 @@ fn committed_image(cluster: &DevCluster, node: &DevNode) -> String {
     format!("{}-{}", own_image(cluster), node.name)
 }
 
-/// How a node's container was created. Those of version 0.3.0 have no such file, and a volume without a name.
+/// How a node's container was created. [`start_again`] migrates an old one, which has no such file and a volume without a name.
 #[derive(Default, Serialize, Deserialize)]
 struct ContainerRecord {
     mounts: Vec<HostMount>,

@@ -45,8 +45,7 @@ pub fn ports(cluster: &DevCluster) -> LocalBoxFuture<'_, anyhow::Result<Vec<Forw
 
 /// Makes the forwarder follow the record. Returns whether some of its ports wait for root.
 pub(crate) async fn follow_record(cluster: &DevCluster) -> anyhow::Result<bool> {
-    // A forwarder of version 0.3.0 lacks this socket, and cannot follow.
-    if control::connect(&cluster.directory, HOST_SERVICES).await.is_err() {
+    if ports(cluster).await.is_err() {
         quit(cluster).await?;
         start(cluster).await?;
     }

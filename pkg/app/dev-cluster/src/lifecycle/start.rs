@@ -31,8 +31,7 @@ pub(super) async fn bring_up(
     limit: Option<Duration>,
     progress: Progress<'_>,
 ) -> anyhow::Result<ClusterReadiness> {
-    // Version 0.3.0 noted no owner.
-    if is_new || caller::sudo_home()?.is_some_and(|home| cluster.kubeconfig.starts_with(home)) {
+    if is_new {
         other_account::announce(&cluster.name)?;
     }
 
@@ -76,15 +75,13 @@ pub(super) async fn bring_up(
 async fn reconfigure(cluster: &DevCluster, nodes: &[DevNode]) -> anyhow::Result<Vec<(String, Timestamp)>> {
     let mut restarted = Vec::new();
     for node in nodes {
-        if cluster.status(node).await.is_some() {
-            let answer = control::call::<Option<Timestamp>>(
-                &cluster.directory,
-                &node.name,
-                &NodeRequest::Apply,
-                control::STOP_LIMIT,
-            );
-            restarted.extend(answer.await.with_context(|| node.name.clone())?.map(|time| (node.name.clone(), time)));
-        }
+        let answer = control::call::<Option<Timestamp>>(
+            &cluster.directory,
+            &node.name,
+            &NodeRequest::Apply,
+            control::STOP_LIMIT,
+        );
+        restarted.extend(answer.await.with_context(|| node.name.clone())?.map(|time| (node.name.clone(), time)));
     }
     Ok(restarted)
 }

@@ -40,7 +40,7 @@ pub(super) fn prepare_mounts(cluster: &DevCluster, node: &DevNode) -> anyhow::Re
         mount_bind_recursive(&source, &mount.target).with_context(|| format!("mounting {mount}"))?;
     }
 
-    if Path::new(HOST_TIME_ZONE).exists() && make_room(node, TIME_ZONE.as_ref()) {
+    if Path::new(HOST_TIME_ZONE).exists() && is_ours_to_write(node, TIME_ZONE.as_ref()) {
         // In an image, it may be a link into the zones' directory.
         let _ = fs::remove_file(TIME_ZONE);
         fs::copy(HOST_TIME_ZONE, TIME_ZONE).context(TIME_ZONE)?;
@@ -100,7 +100,7 @@ pub(super) fn write_all(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<
     ];
     for (path, text) in of_machine.map(|(path, text)| (PathBuf::from(path), text)).into_iter().chain(described.clone())
     {
-        if make_room(node, &path) || described.contains_key(&path) && path.is_dir() {
+        if is_ours_to_write(node, &path) || described.contains_key(&path) && path.is_dir() {
             root_fs::host_tree_of(&path).map_or(Ok(()), make_writable)?;
             write(&path, &text)?;
         }
@@ -108,9 +108,9 @@ pub(super) fn write_all(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<
     Ok(())
 }
 
-/// Returns false if the path is the user's. On an earlier version, a hostPath may have put an empty directory there.
-fn make_room(node: &DevNode, file: &Path) -> bool {
-    !node.description.is_mounted(file) && (!file.is_dir() || fs::remove_dir(file).is_ok())
+/// A mount or a directory is the user's.
+fn is_ours_to_write(node: &DevNode, file: &Path) -> bool {
+    !node.description.is_mounted(file) && !file.is_dir()
 }
 
 /// Writes in place: in a container, some of these files are mounts.
