@@ -183,13 +183,15 @@ host_groups() {
     for top in /sys/fs/cgroup/{,*/}coracle-e2e-*; do [ ! -d "$top" ] || echo "$top"; done
 }
 
-# A Python environment in build/python, for clients from the Python index.
+# need_python [DIRECTORY]: a Python environment for packages from the Python index, by default in build/python.
+# shellcheck disable=SC2120 # only one caller names a directory
 need_python() {
-    [ ! -x build/python/bin/pip ] || return 0
+    local directory=${1:-build/python}
+    [ ! -x "$directory/bin/pip" ] || return 0
     # Debian packages this module separately.
     python3 -c 'import ensurepip' 2>/dev/null || missing_packages+=(python3-venv)
     install_missing
-    python3 -m venv build/python
+    python3 -m venv "$directory"
 }
 
 # kubectl from the PATH, or the one that hack/tools downloads.

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """The view of a machine on a node's link.
 
-  neighbour.py table SECURITY.md ROLE      prints the ports that the manual lists for a server or an agent
-  neighbour.py scan PORTS ADDRESS...       prints what answers; PORTS is a list such as 1-1024,6443
+neighbour.py table SECURITY.md ROLE      prints the ports that the manual lists for a server or an agent
+neighbour.py scan PORTS ADDRESS...       prints what answers; PORTS is a list such as 1-1024,6443
 """
 
 import re
@@ -17,7 +17,9 @@ AT_ONCE = 900
 PATIENCE_SECONDS = 2.0
 # The ports of DNS, and the one at which the tests' pods echo.
 UDP_PORTS = (53, 8080, 10053)
-QUERY = bytes.fromhex("000101000001000000000000") + b"\x0akubernetes\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01"
+QUERY = (
+    bytes.fromhex("000101000001000000000000") + b"\x0akubernetes\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01"
+)
 
 
 def table(page: Path, role: str) -> list[str]:
@@ -36,7 +38,9 @@ def answering(targets: list[tuple[str, int]], kind: socket.SocketKind) -> list[t
             client.connect_ex(target)
             if kind == socket.SOCK_DGRAM:
                 client.send(QUERY)
-            waiting.register(client, selectors.EVENT_READ if kind == socket.SOCK_DGRAM else selectors.EVENT_WRITE, (client, target))
+            waiting.register(
+                client, selectors.EVENT_READ if kind == socket.SOCK_DGRAM else selectors.EVENT_WRITE, (client, target)
+            )
 
         deadline = time.monotonic() + PATIENCE_SECONDS
         while waiting.get_map() and (ready := waiting.select(deadline - time.monotonic())):
@@ -57,7 +61,9 @@ def scan(ports: str, addresses: list[str]) -> list[str]:
     batches = (targets[start : start + AT_ONCE] for start in range(0, len(targets), AT_ONCE))
     found = [("TCP", *target) for batch in batches for target in answering(batch, socket.SOCK_STREAM)]
     found += [("UDP", *target) for target in answering(list(product(addresses, UDP_PORTS)), socket.SOCK_DGRAM)]
-    return [f"{protocol} {port}" + (f" of {address}" if len(addresses) > 1 else "") for protocol, address, port in found]
+    return [
+        f"{protocol} {port}" + (f" of {address}" if len(addresses) > 1 else "") for protocol, address, port in found
+    ]
 
 
 if __name__ == "__main__":
