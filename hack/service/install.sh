@@ -19,7 +19,7 @@
 #   INSTALL_CORACLE_SKIP_PACKAGES do not install missing programs with the package manager
 #   INSTALL_CORACLE_KEEP_FLAGS    with 0, forget the flags of the installed service
 #   INSTALL_CORACLE_DOWNGRADE     allow replacing a newer version
-#   INSTALL_CORACLE_FROM          install this unpacked archive, such as an older one
+#   INSTALL_CORACLE_FROM          install this unpacked archive, such as that of the last release
 #   DESTDIR                       copy all files below this directory and start nothing, for packages and images
 # For a download:
 #   INSTALL_CORACLE_VERSION       such as 0.6.0 (default: that of this script)
@@ -60,9 +60,6 @@ install_with() {
     shift 2
     [ -f "$program" ] || die "$program is missing: run install.sh from the unpacked release archive"
     said=$("$program" --version 2>&1) || die "$program does not run here: $(why_not "$said")"
-    # The script of an earlier version does the work itself.
-    "$program" installer --help >/dev/null 2>&1 || [ ! -f "$archive/install.sh" ] || grep -q 'installer install' "$archive/install.sh" ||
-        exec sh "$archive/install.sh" "$@"
     exec "$program" installer install "$archive" -- "$@"
 }
 

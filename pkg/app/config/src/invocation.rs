@@ -38,7 +38,7 @@ impl ServiceInvocation {
         })
     }
 
-    /// Makes `check-start` pass without the programs that an installation brings. Earlier versions would refuse a flag.
+    /// Makes `check-start` pass without the programs that an installation brings.
     #[must_use]
     pub fn before_installation(mut self) -> Self {
         self.environment.insert(BEFORE_INSTALLATION.to_owned(), "1".to_owned());

@@ -80,6 +80,14 @@ mod tests {
     }
 
     #[test]
+    fn the_debian_package_refuses_the_same_releases_in_the_same_words() {
+        let script = include_str!("../../../../hack/package/preinst").replace("\\\n", "");
+        let refusal = TooOld("this machine".to_owned()).to_string();
+        let (text, _page) = refusal.rsplit_once(": see ").unwrap();
+        assert!(script.contains(text) && script.contains(&format!(" lt {OLDEST_PEER} ")), "{script}");
+    }
+
+    #[test]
     fn a_version_of_kubernetes_alone_names_no_release() {
         assert_eq!(["v1.37.0", "v1.37.0+k3s1", "v1.37.0+coracle", ""].map(Release::in_git_version), [None; 4]);
         assert_eq!(Release::of_peer("v1.37.0"), UNNAMED);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use component_base::clock::{Clock as _, SystemClock};
+use component_base::release::{Release, TooOld};
 
 use crate::file::Machine;
 use crate::places::ServiceSettings;
@@ -17,7 +18,7 @@ pub(crate) const CHANGING: &str = "changing";
 pub struct StoreIds {
     pub member: u64,
     pub cluster: u64,
-    /// The cluster's IDs before restores and resets. A server that joined with version 0.2.0 knows none.
+    /// The cluster's IDs before restores and resets. A store may know only some of them, or none.
     pub earlier: Vec<u64>,
 }
 
@@ -48,6 +49,8 @@ pub(crate) struct MachineFacts {
     /// The digests of the program on disk, and of the one that is ready.
     pub installed: String,
     pub running: Option<String>,
+    /// That of the program on disk, if it has one.
+    pub release: Option<Release>,
     /// The directory that has its data, or will get it.
     pub data_dir: String,
     /// The store of a server, unless its join is unfinished.
@@ -91,6 +94,7 @@ impl MachineFacts {
             places,
             installed: get("installed"),
             running: find("running"),
+            release: Release::parse(&get("version")),
             data_dir: get("data"),
             store,
             has_joined: values.contains_key("joined"),
@@ -98,6 +102,10 @@ impl MachineFacts {
             settings: settings.to_owned(),
             clock: get("time").parse::<i64>().map_or(0, |time| time - SystemClock.wall().as_secs().cast_signed()),
         })
+    }
+
+    pub fn check_release(&self) -> Result<(), TooOld> {
+        self.release.map_or(Ok(()), |release| release.check("it"))
     }
 
     pub fn is_joining(&self) -> bool {

@@ -84,6 +84,10 @@ impl PlanStep<'_> {
                 "it is installed as {role}; to change its role, first apply the file without it, which moves its volumes, and then install it anew"
             ));
         }
+        // A stopped machine opens the data of any release.
+        if facts.running.is_some() {
+            problems.extend(facts.check_release().err().map(|refusal| refusal.to_string()));
+        }
         if facts.is_package && facts.installed != self.release.digest {
             problems.push("it has the Debian package of another build; upgrade it with apt-get".to_owned());
         }
@@ -290,6 +294,17 @@ mod tests {
         let expected = ["NotReady", "NotReady: restart, with a new token in case it is locked out"];
         assert_eq!(lines(MachineHealth::Failing("NotReady".into())), expected);
         assert!(lines(MachineHealth::Unchecked).iter().all(|line| line.contains("its state is unknown")));
+    }
+
+    #[test]
+    fn an_old_release_is_replaced_only_while_no_machine_runs_it() {
+        let release = component_base::release::Release::parse("0.5.0");
+        let old = |role| MachineFacts { release, installed: "old".into(), ..running(role) };
+        let stopped = |role| MachineFacts { running: None, ..old(role) };
+
+        let problems = plan([stopped("server"), old("agent")], None);
+        assert!(problems.len() == 1 && problems[0].contains("it runs a release of Coracle before"), "{problems:?}");
+        assert_eq!(plan([stopped("server"), stopped("agent")], None), ["install the archive, start"; 2]);
     }
 
     #[test]

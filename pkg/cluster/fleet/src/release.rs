@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use component_base::release::{self, OLDEST_PEER};
 use ring::digest::{Context, SHA256};
 
 use crate::Error;
@@ -38,7 +39,11 @@ fn architecture_of(header: &[u8]) -> Option<&'static str> {
 impl Release {
     fn read(archive: &Path) -> Result<Self, Error> {
         let release = Self::find_program(archive).map_err(Error::file(archive))?;
-        release.ok_or_else(|| Error::file(archive)("this is no release archive of Coracle"))
+        let release = release.ok_or_else(|| Error::file(archive)("this is no release archive of Coracle"))?;
+        if release::Release::parse(&release.version).is_some_and(|found| found < OLDEST_PEER) {
+            return Err(Error::file(archive)(format!("this program installs only Coracle {OLDEST_PEER} and later")));
+        }
+        Ok(release)
     }
 
     /// The program is `coracle-VERSION-linux-ARCHITECTURE/coracle`.
@@ -129,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_machine_gets_the_archive_whose_program_it_can_run() {
-        let releases = read(&[("0.3.0", &program(183)), ("0.3.0", &program(62))]).unwrap();
+        let releases = read(&[("1.3.0", &program(183)), ("1.3.0", &program(62))]).unwrap();
         for (processor, machine) in [("x86_64", 62), ("aarch64", 183)] {
             let expected = hex::encode(ring::digest::digest(&SHA256, &program(machine)));
             assert_eq!(choose(&releases, processor).unwrap().digest, expected);
@@ -141,15 +146,16 @@ mod tests {
     #[test]
     fn a_program_of_an_unknown_architecture_is_left_to_the_machine() {
         for program in [program(243).as_slice(), b"#!/bin/sh", b""] {
-            assert!(choose(&read(&[("0.3.0", program)]).unwrap(), "riscv64").is_ok());
+            assert!(choose(&read(&[("1.3.0", program)]).unwrap(), "riscv64").is_ok());
         }
     }
 
     #[test]
     fn archives_must_differ_in_nothing_but_the_architecture() {
-        let problem = |version, machine| read(&[("0.3.0", &program(62)), (version, &program(machine))]).unwrap_err();
-        assert!(problem("0.3.0", 62)[0].contains("1.tar.gz are for the same architecture"));
-        assert!(problem("0.3.0-rc.1", 183)[0].contains("the versions 0.3.0 and 0.3.0-rc.1"));
+        let problem = |version, machine| read(&[("1.3.0", &program(62)), (version, &program(machine))]).unwrap_err();
+        assert!(problem("1.3.0", 62)[0].contains("1.tar.gz are for the same architecture"));
+        assert!(problem("1.3.0-rc.1", 183)[0].contains("the versions 1.3.0 and 1.3.0-rc.1"));
+        assert!(problem("0.5.0", 183)[0].contains("this program installs only Coracle"));
         assert_eq!(read_all(&["missing-1".into(), "missing-2".into()]).unwrap_err().len(), 2);
     }
 }

@@ -97,6 +97,7 @@ facts() {
     echo "flags=$(grep '^ExecStart=' "$unit_file" | grep -o -- '[" ]--[a-z0-9-]*' | cut -c 4- | tr '\n' ' ')"
     installed=$(digest "$program")
     echo "installed=$installed"
+    echo "version=$("$program" --version 2>/dev/null | cut -d ' ' -f 2)"
     if [ -n "$role" ] && systemctl --quiet is-active "$unit.service"; then
         running=/proc/$(systemctl show --property=MainPID --value "$unit.service")/exe
         if [ "$running" -ef "$program" ]; then echo "running=$installed"; else echo "running=$(digest "$running")"; fi
@@ -152,20 +153,17 @@ check() {
     [ ! -e "$etc/config.yaml.d" ] || cp -R "$etc/config.yaml.d" "$trial/"
     if [ -e "$etc/config.yaml" ]; then cp "$etc/config.yaml" "$trial/"; else : >"$trial/config.yaml"; fi
     put "$trial/config.yaml.d/${settings##*/}" "$2"
-    # Earlier versions lack the command.
-    if "$program" check-settings --help >/dev/null 2>&1; then
-        said=$("$program" check-settings "$1" "$trial/config.yaml" 2>&1) ||
-            fail "$(printf '%s\n' "$said" | sed -e 's/^error: //' -e "s|$trial/config.yaml.d/${settings##*/}|settings|" -e "s|$trial|$etc|" -e "s|$trial_files||g")"
-    fi
+    said=$("$program" check-settings "$1" "$trial/config.yaml" 2>&1) ||
+        fail "$(printf '%s\n' "$said" | sed -e 's/^error: //' -e "s|$trial/config.yaml.d/${settings##*/}|settings|" -e "s|$trial|$etc|" -e "s|$trial_files||g")"
     if [ -n "$role" ] && [ "$program" != "$installed" ]; then
         "$program" installer name-closed "$installed" "$trial/config.yaml" 2>&1 | sed -n 's/^==> //p'
     fi
     [ -n "$3" ] || return 0
     ! said=$("$program" check-config 2>&1) || return 0
     missing=$(printf '%s\n' "$said" | tr -s ' ' | grep '^missing') || fail "${said##*error: }"
-    # The new settings were checked above, and an archive with check-start installs the programs.
+    # The new settings were checked above, and an archive installs the programs.
     known='valid settings'
-    case $program in "$staged"/*) ! "$program" check-start --help >/dev/null 2>&1 || known="$known|program" ;; esac
+    case $program in "$staged"/*) known="$known|program" ;; esac
     [ ! -e "${program%/*}/programs/bin/nft" ] || known="$known|version of nft|nftables features"
     ! missing=$(printf '%s\n' "$missing" | grep -vE "^missing ($known)") || fail "$missing"
 }
@@ -209,19 +207,7 @@ set_aside() {
         put "$pending" joining
         chmod 700 "$1/server"
         use_staged_program
-        if "$program" machine --help >/dev/null 2>&1; then
-            # Unlike the steps for earlier versions, it leaves the user's manifests in their place.
-            "$program" machine set-aside "$1"
-        elif mountpoint -q "$1/server" || mountpoint -q "$1/server/db"; then
-            # A mount point stays in its place. The server takes the emptied directory for an interrupted join.
-            cp -aT "$1/server" "$1/server-old-$(date +%s)" || fail "cannot copy $1/server"
-            sync -f "$1"
-            rm -f "$1/server/db/FORMAT"
-            put "$1/server/joining" ""
-            find "$1/server" ! -type d ! -name joining ! -name LOCK -delete
-        else
-            mv -T "$1/server" "$1/server-old-$(date +%s)"
-        fi
+        "$program" machine set-aside "$1"
     fi
     newest_aside "$1"
 }
@@ -256,20 +242,15 @@ snapshot() {
     admin "$@" snapshot prune --name before-apply >/dev/null 2>&1 || true
 }
 
-# list_data DATA_DIR: earlier versions lack the command.
+# list_data DATA_DIR: a machine may have kept its data, and no program.
 list_data() {
-    "$program" machine data "$1" 2>/dev/null || for path in "$1"/storage/[!_]* "$1"/snapshots "$1"/server*; do
+    [ ! -x "$program" ] || exec "$program" machine data "$1"
+    for path in "$1"/storage/[!_]* "$1"/snapshots "$1"/server*; do
         [ ! -e "$path" ] || printf '%s\n' "$path"
     done
 }
 
-# The scripts of earlier versions ignore the flag, and delete the data.
-can_keep() {
-    [ ! -e "${program%/*}/coracle-uninstall" ] || grep -q -- --keep-data "${program%/*}/coracle-uninstall" ||
-        fail "its coracle-uninstall cannot keep the data; upgrade it first"
-}
-
-# uninstall DATA_DIR RUN_DIR FLAG: the script of version 0.2.0 cannot find the directories by itself.
+# uninstall DATA_DIR RUN_DIR FLAG: it removes the directory whose data the user has seen, whatever the settings say now.
 uninstall() {
     unstage
     if [ -x "${program%/*}/coracle-uninstall" ]; then

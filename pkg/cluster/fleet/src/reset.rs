@@ -16,7 +16,11 @@ impl Fleet<'_> {
     /// Names the data of each machine, and lets the user `decide`. Returns false if the user gives no answer.
     pub fn reset<'a>(&'a self, decide: &'a dyn Fn() -> Option<DataFate>) -> LocalBoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            let (found, problems) = self.inspect().await;
+            let (found, mut problems) = self.inspect().await;
+            // Its own programs would remove it, and those may delete data that is to be kept.
+            for (machine, facts) in &found {
+                problems.extend(facts.check_release().err().map(|refusal| format!("{}: {refusal}", machine.address())));
+            }
             Error::unless_empty(problems)?;
 
             let work = async {
@@ -27,12 +31,6 @@ impl Fleet<'_> {
                 // The lock may have been lost while the question was open.
                 tokio::task::yield_now().await;
 
-                if fate == DataFate::Keep {
-                    let checks =
-                        found.iter().map(|(machine, _)| self.in_time(machine, machine.login.call("can_keep", &[])));
-                    let refusals = join_all(checks).await.into_iter().filter_map(Result::err);
-                    Error::unless_empty(refusals.map(|error| error.to_string()).collect())?;
-                }
                 let outcomes =
                     join_all(found.iter().map(|(machine, facts)| self.uninstall(machine, facts, fate))).await;
                 outcomes.into_iter().collect::<Result<(), _>>().map(|()| true)

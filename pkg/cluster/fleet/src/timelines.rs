@@ -142,7 +142,7 @@ mod tests {
             ("of a restore", vec![server(3, &[2, 1], Some(2)), server(2, &[1], Some(1))], 3),
             ("one server missed two", vec![server(3, &[2], Some(2)), server(2, &[1], Some(1)), first()], 3),
             ("the same snapshot again", vec![server(3, &[1], Some(2)), server(2, &[1], Some(1))], 3),
-            ("the same, joined by 0.2.0", vec![server(3, &[1], Some(2)), server(2, &[], Some(1))], 3),
+            ("the same, without earlier IDs", vec![server(3, &[1], Some(2)), server(2, &[], Some(1))], 3),
             ("only joined servers are left", vec![same_keys(server(2, &[], Some(1))), same_keys(first())], 2),
             (
                 "a snapshot of another cluster",

@@ -8,6 +8,7 @@ use anyhow::ensure;
 const EXPECTED: &[(&str, &[&str])] = &[
     // A node asks for the token of a pod that a test has just deleted by force, or while the node was off.
     ("", &["/token\"", "no relationship found"]),
+    ("an_old_release_is_refused_until_all_stop", &["runs a release of Coracle before"]),
     ("conformance", &["replicas-quota-exceeded/pods", "exceeded quota"]),
     ("volumes_survive_kills", &["/volumeoperations/", "the test holds this step"]),
     ("a_power_cut_is_predicted", &["/limited/pods", "exceeded quota"]),

@@ -1,10 +1,11 @@
-//! An unpacked release archive, of this version or an earlier one.
+//! An unpacked release archive, of this release or the last one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
+use component_base::release::{OLDEST_PEER, Release};
 use digest_io::IoWrapper;
 use sha2::{Digest as _, Sha256};
 
@@ -16,6 +17,10 @@ impl Version {
     pub fn new(text: &str) -> Self {
         let numbers = text.split(|sign: char| !sign.is_ascii_digit()).filter_map(|number| number.parse().ok());
         Self(numbers.collect(), text.to_owned())
+    }
+
+    pub fn release(&self) -> Option<Release> {
+        Release::parse(&self.1)
     }
 
     pub fn of(program: &Path) -> anyhow::Result<Self> {
@@ -62,6 +67,10 @@ impl Archive {
         }
 
         let version = Version::of(&program).with_context(|| format!("{} does not run here", program.display()))?;
+        ensure!(
+            version.release().is_some_and(|release| release >= OLDEST_PEER),
+            "nothing is changed: this script installs Coracle {OLDEST_PEER} and later, but the archive has version {version}"
+        );
         Ok(Self { directory, version, files })
     }
 
@@ -72,11 +81,6 @@ impl Archive {
     pub fn read(&self, name: impl AsRef<Path>) -> anyhow::Result<Vec<u8>> {
         let file = self.directory.join(name);
         fs::read(&file).with_context(|| file.display().to_string())
-    }
-
-    /// Earlier versions lack some commands.
-    pub fn has_command(&self, name: &str) -> bool {
-        Command::new(self.program()).args([name, "--help"]).output().is_ok_and(|output| output.status.success())
     }
 }
 
@@ -104,6 +108,6 @@ mod tests {
 
     #[test]
     fn versions_are_ordered_by_their_numbers() {
-        assert!(["0.3.1", "0.4.0", "0.10.0", "1.0.0"].map(Version::new).is_sorted());
+        assert!(["0.6.1", "0.7.0", "0.10.0", "1.0.0"].map(Version::new).is_sorted());
     }
 }

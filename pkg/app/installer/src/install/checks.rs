@@ -9,7 +9,7 @@ use config::invocation::ServiceInvocation;
 use config::{files, unit};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-use super::archive::Archive;
+use super::archive::{Archive, Version};
 use super::definition::ServiceDefinition;
 use super::{Installation, bundle, say, warn};
 use crate::killall::processes::Process;
@@ -52,7 +52,7 @@ pub fn machine(service: Service, has_manager: bool) -> anyhow::Result<()> {
 
 /// Unlike a missing file, an unknown argument is an error even if the service is not started.
 pub fn arguments(archive: &Archive, role: Role, flags: &[String]) -> anyhow::Result<()> {
-    if flags.is_empty() || !archive.has_command("check-start") {
+    if flags.is_empty() {
         return Ok(());
     }
 
@@ -87,23 +87,13 @@ pub fn writable(installation: &Installation) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Versions before the command `installer` know neither OpenRC nor the programs of the full archive.
-pub fn earlier_version(installation: &Installation) -> anyhow::Result<()> {
-    let Installation { archive, bin_dir, service, .. } = installation;
-    if archive.has_command("installer") {
-        return Ok(());
+/// A machine that runs is a part of a cluster that runs, so the others may be as old. A stopped one opens the data of any release.
+pub fn replaced_release(installation: &Installation) -> anyhow::Result<()> {
+    let Some(release) = installation.installed.as_ref().and_then(Version::release) else { return Ok(()) };
+    match release.check("this machine") {
+        Err(refusal) if !Process::matching(Process::is_node)?.is_empty() => bail!("nothing is changed: {refusal}"),
+        _ => Ok(()),
     }
-
-    let (version, bundle) = (&archive.version, programs::bundle_beside(bin_dir));
-    ensure!(service.manager == ServiceManager::Systemd, "version {version} needs systemd");
-    for program in ["containerd", "runc", "nft"] {
-        ensure!(
-            !bundle.join("bin").join(program).exists() || programs::is_installed(program),
-            "version {version} cannot use the {program} in {}: install that program with your package manager first",
-            bundle.display()
-        );
-    }
-    Ok(())
 }
 
 /// The service as it will be.
@@ -186,7 +176,7 @@ impl FutureService {
 
         match &self.invocation {
             Err(error) => say(&format!("The settings are not checked: {error:#}")),
-            Ok(invocation) if installation.archive.has_command("check-start") => {
+            Ok(invocation) => {
                 // The archive's program does not find the programs beside the installed one by itself.
                 let bundles = [
                     programs::bundle_beside(&installation.bin_dir),
@@ -206,7 +196,6 @@ impl FutureService {
                     Err(problem) => refuse(installation, &format!("{problem:#}"))?,
                 }
             }
-            Ok(_) => {}
         }
         Ok(())
     }
@@ -246,14 +235,10 @@ impl FutureService {
         }
     }
 
-    /// Runs a hardened pod with the installed program. It passes if the settings or the version allow no trial.
+    /// Runs a hardened pod with the installed program. It passes if the settings allow no trial.
     pub fn try_pod(&self, installation: &Installation) -> anyhow::Result<()> {
-        match &self.invocation {
-            Ok(invocation) if installation.archive.has_command("installer") => {
-                invocation.check_with(&installation.program(), &["installer", "try-sandbox"]).map(drop)
-            }
-            _ => Ok(()),
-        }
+        let Ok(invocation) = &self.invocation else { return Ok(()) };
+        invocation.check_with(&installation.program(), &["installer", "try-sandbox"]).map(drop)
     }
 }
 

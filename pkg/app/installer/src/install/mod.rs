@@ -166,6 +166,9 @@ impl Installation {
     }
 
     fn carry_out(&self, definition: ServiceDefinition, goes_on: &dyn Fn() -> bool) -> anyhow::Result<()> {
+        if self.root.is_none() {
+            checks::replaced_release(self)?;
+        }
         self.check_version()?;
         if definition.has_earlier_flags {
             say("keeping the earlier flags; INSTALL_CORACLE_KEEP_FLAGS=0 forgets them");
@@ -178,7 +181,6 @@ impl Installation {
         }
 
         checks::writable(self)?;
-        checks::earlier_version(self)?;
         let future = FutureService::of(self, &definition)?;
         future.check(self, &definition)?;
         let bundled = self.bundled_programs(&future);

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use component_base::programs::answer;
 
-use super::archive::Version;
 use super::checks::FutureService;
 use super::{Installation, advice, closing, say};
 use crate::service::{Role, Service, ServiceManager, systemctl};
@@ -57,7 +56,7 @@ pub fn service(installation: &Installation, future: &FutureService) -> anyhow::R
     }
     say(&format!("{} is ready", service.name()));
     if service.role == Role::Server {
-        after_start_of_server(installation);
+        fetch_kubectl(installation);
     }
     Ok(())
 }
@@ -84,29 +83,12 @@ fn last_words(log: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Whether this run replaces that version, or a later one, by an earlier one.
-fn goes_back_before(installation: &Installation, version: &str) -> bool {
-    let version = Version::new(version);
-    installation.archive.version < version
-        && installation.installed.as_ref().is_some_and(|installed| *installed >= version)
-}
-
-/// The DNS server of 0.1.0 listens on another port than the rules name. Up to 0.3.0, nothing would admit new nodes to VXLAN.
 /// Up to 0.6.0, nothing would mark the packets for pods, or follow the isolation of pods on the bridge.
 fn remove_newer_rules(installation: &Installation) -> anyhow::Result<()> {
     if cni::perimeter::is_in_force() && !closing::is_done_by(&installation.archive.program()) {
         installation.service.stop()?;
         cni::perimeter::remove()?;
         answer("nft", &["delete", "table", "bridge", "coracle_policy"]);
-    }
-    for (version, table) in [("0.2.0", "coracle_dns"), ("0.3.1", "coracle_overlay")] {
-        if goes_back_before(installation, version) {
-            // The newer Coracle would restore them.
-            installation.service.stop()?;
-            for family in ["ip", "ip6"] {
-                answer("nft", &["delete", "table", family, table]);
-            }
-        }
     }
     Ok(())
 }
@@ -120,27 +102,16 @@ fn keep_network_manager_away(installation: &Installation) -> anyhow::Result<()> 
     Ok(())
 }
 
-fn after_start_of_server(installation: &Installation) {
-    let kubectl = |arguments: &[&str]| {
-        let output = Command::new(installation.program())
-            .arg("kubectl")
-            .args(arguments)
-            .env_remove("KUBECONFIG")
-            .output()
-            .ok()?;
-        (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).trim().to_owned())
-    };
-
-    // Versions before 0.3.0 never remove this taint.
-    if goes_back_before(installation, "0.3.0")
-        && kubectl(&["taint", "nodes", "--all", "coracle.io/suspected-"])
-            .is_some_and(|error| !error.contains("suspected\" not found"))
-    {
-        say("cannot look for suspected nodes; run: kubectl taint nodes --all coracle.io/suspected-");
+/// The first call of `coracle kubectl` may have to download that program.
+fn fetch_kubectl(installation: &Installation) {
+    if component_base::programs::is_installed("kubectl") {
+        return;
     }
-    if !component_base::programs::is_installed("kubectl")
-        && let Some(error) = kubectl(&["version", "--client"])
+
+    let mut command = Command::new(installation.program());
+    if let Ok(output) = command.args(["kubectl", "version", "--client"]).env_remove("KUBECONFIG").output()
+        && !output.status.success()
     {
-        say(error.trim_start_matches("error: "));
+        say(String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("error: "));
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod closing;
 pub mod obstacles;
+pub mod old_release;
 pub mod replacements;
 pub mod restores;
 

@@ -269,7 +269,7 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     host.run("mount -o remount,ro /etc/systemd/system")?;
     refuses(&[], "/etc/systemd/system/ is read-only")?;
     host.run("mount -o remount,rw /etc/systemd/system")?;
-    goes_back(host, installer())?;
+    goes_not_back_too_far(installer())?;
     fs::write(crate::host::work_dir().join("newer"), "#!/bin/sh\necho coracle 99.0.0\n")?;
     host.run(&format!("cp {} /usr/local/bin/coracle", crate::host::work_dir().join("newer").display()))?;
     host.run("chmod 755 /usr/local/bin/coracle")?;
@@ -289,21 +289,13 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The present script installs a stand-in for 0.1.0, and removes what that version would leave behind.
-fn goes_back(host: &Host, mut installer: Command) -> anyhow::Result<()> {
+fn goes_not_back_too_far(mut installer: Command) -> anyhow::Result<()> {
     let old = crate::host::work_dir().join("old");
-    crate::host::shell(&format!("cp -rT {} {}", repository().join("hack/service").display(), old.display()))?;
-    let program =
-        "#!/bin/sh\ncase $1 in --version) echo coracle 0.1.0 ;; kubectl) echo $* >>/run/said ;; *) exit 2 ;; esac\n";
-    fs::write(old.join("coracle"), program)?;
+    fs::create_dir_all(&old)?;
+    fs::write(old.join("coracle"), "#!/bin/sh\necho coracle 0.5.0\n")?;
     fs::set_permissions(old.join("coracle"), fs::Permissions::from_mode(0o755))?;
-    host.run("nft add table ip coracle_dns")?;
-
-    let output = installer.env("INSTALL_CORACLE_FROM", old).env("INSTALL_CORACLE_DOWNGRADE", "1").output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    ensure!(!host.run("nft list tables")?.contains("coracle_dns"), "the rules of DNS stay");
-    ensure!(host.run("cat /run/said")?.contains("taint nodes --all coracle.io/suspected-"), "the taint stays");
-    Ok(())
+    installer.env("INSTALL_CORACLE_FROM", old).env("INSTALL_CORACLE_DOWNGRADE", "1");
+    is_refused(&mut installer, "but the archive has version 0.5.0")
 }
 
 /// A server refuses the command that joins an agent, which would replace its URL and token.

@@ -54,25 +54,34 @@ pub fn start(hosts: &[Host]) -> anyhow::Result<Vec<Outside>> {
     hosts.iter().map(start_one).collect()
 }
 
-/// Covers the machine's own files in the host's mount namespace.
-fn prepare(host: &Host, public_key: &str) -> anyhow::Result<()> {
-    let cover = |path: &str, files: &[(&str, &str, u32)]| {
-        let own = host.dir.join("covers").join(path.replace('/', "-"));
-        fs::create_dir_all(&own)?;
-        for (name, text, mode) in files {
-            fs::write(own.join(name), text)?;
-            fs::set_permissions(own.join(name), fs::Permissions::from_mode(*mode))?;
-        }
-        let source = if Path::new(path).is_file() { own.join(files[0].0) } else { own };
-        host.run(&format!("mount --bind {} {path}", source.display())).map(drop)
-    };
+/// Covers one of the machine's own paths in the host's mount namespace. Each file has a name, a text and a mode.
+fn cover(host: &Host, path: &str, files: &[(&str, &str, u32)]) -> anyhow::Result<()> {
+    let own = host.dir.join("covers").join(path.replace('/', "-"));
+    fs::create_dir_all(&own)?;
+    for (name, text, mode) in files {
+        fs::write(own.join(name), text)?;
+        fs::set_permissions(own.join(name), fs::Permissions::from_mode(*mode))?;
+    }
+    let source = if Path::new(path).is_file() { own.join(files[0].0) } else { own };
+    host.run(&format!("mount --bind {} {path}", source.display())).map(drop)
+}
+
+/// Lets `install.sh` work on the host.
+pub(super) fn provide_systemd(host: &Host) -> anyhow::Result<()> {
     let systemd = super::systemd::stand_ins(host);
+    cover(host, "/usr/local/sbin", &systemd.each_ref().map(|(name, script)| (*name, script.as_str(), 0o755)))?;
+    for path in ["/usr/local/bin", "/usr/local/lib", "/etc/systemd/system"] {
+        cover(host, path, &[])?;
+    }
+    host.run("mkdir -p /run/systemd/system /run/units").map(drop)
+}
+
+fn prepare(host: &Host, public_key: &str) -> anyhow::Result<()> {
     let users = "root:*:0:0::/run:/bin/sh\nadmin:*:4242:0::/run:/bin/sh\nsshd:*:4243:65534::/run:/bin/false\n";
-    cover("/etc/passwd", &[("passwd", users, 0o644)])?;
-    cover("/etc/hosts", &[("hosts", &format!("127.0.0.1 localhost {}\n", host.name), 0o644)])?;
-    cover("/etc/sudoers.d", &[("admin", "admin ALL=(ALL) NOPASSWD: ALL\n", 0o440)])?;
-    cover("/usr/local/sbin", &systemd.each_ref().map(|(name, script)| (*name, script.as_str(), 0o755)))?;
-    ["/usr/local/bin", "/usr/local/lib", "/etc/systemd/system"].into_iter().try_for_each(|path| cover(path, &[]))?;
-    host.run("mkdir -p /run/systemd/system /run/units /run/sshd")?;
+    cover(host, "/etc/passwd", &[("passwd", users, 0o644)])?;
+    cover(host, "/etc/hosts", &[("hosts", &format!("127.0.0.1 localhost {}\n", host.name), 0o644)])?;
+    cover(host, "/etc/sudoers.d", &[("admin", "admin ALL=(ALL) NOPASSWD: ALL\n", 0o440)])?;
+    provide_systemd(host)?;
+    host.run("mkdir -p /run/sshd")?;
     Ok(fs::write(host.proc_dir().join("root/run/keys"), public_key)?)
 }

@@ -50,6 +50,8 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("partial_faults_of_ports_are_named", super::partial_faults::of_ports),
     ("partial_faults_of_machines_are_named", super::partial_faults::of_machines),
     ("a_rolling_upgrade_loses_nothing", super::upgrade::rolls),
+    ("an_old_release_is_refused_until_all_stop", super::fleet::old_release::is_refused_until_all_stop),
+    ("an_old_release_moves_by_way_of_the_last", super::fleet::old_release::moves_by_way_of_the_last),
     ("an_editors_texts_harm_no_other_team", super::growth::teams::stay_apart_with_texts),
     ("finished_pods_leave_no_address", super::finished_pods::leave_no_address),
     ("an_administrators_year", super::year::played),

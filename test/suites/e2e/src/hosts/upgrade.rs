@@ -169,10 +169,12 @@ fn under_writes(hosts: &mut [Host], work: impl FnOnce(&mut [Host]) -> anyhow::Re
     stores_agree(&hosts[0], SERVERS)
 }
 
-/// Creates ConfigMaps at the servers in turn, and returns the names of the acknowledged ones.
+/// Creates ConfigMaps at the servers in turn, and returns the names of the acknowledged ones. Only one server is away at
+/// a time, so a client that turns to the next one loses no request.
 fn keep_writing(servers: &[Target], done: &Receiver<()>) -> anyhow::Result<Vec<String>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut written = Vec::new();
+    let mut has_failed = false;
     for (number, server) in servers.iter().cycle().enumerate() {
         if done.recv_timeout(BETWEEN_WRITES) != Err(RecvTimeoutError::Timeout) {
             break;
@@ -184,8 +186,12 @@ fn keep_writing(servers: &[Target], done: &Receiver<()>) -> anyhow::Result<Vec<S
             let mut connection = server.connect().await?;
             connection.call(Method::POST, "/api/v1/namespaces/default/configmaps", body).await
         };
-        if matches!(runtime.block_on(async { tokio::time::timeout(WRITE_PATIENCE, write).await }), Ok(Ok(_))) {
-            written.push(name);
+        let outcome = runtime.block_on(async { tokio::time::timeout(WRITE_PATIENCE, write).await? });
+        let has_failed_before = std::mem::replace(&mut has_failed, outcome.is_err());
+        match outcome {
+            Ok(_) => written.push(name),
+            Err(error) if has_failed_before => return Err(error.context(format!("{name} fails after another server"))),
+            Err(_) => {}
         }
     }
     Ok(written)

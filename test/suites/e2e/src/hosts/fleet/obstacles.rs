@@ -53,7 +53,7 @@ pub fn overcome() -> anyhow::Result<()> {
         step("one connection installs a machine", || one_connection(hosts))?;
         step("the earlier version's settings are read in every form", || forms(&hosts[0]))?;
         write(&file_with(&new, hosts, SECRET))?;
-        step("an upgrade takes the bucket's keys from an agent", || secrets(hosts))?;
+        step("an upgrade gives the bucket's keys only to the server", || secrets(hosts))?;
         step("this version's settings are read in every form", || forms(&hosts[0]))?;
         step("an agent that missed a forced rotation gets a token", || locked_out(hosts))?;
         step("a node that does not answer is named", || unreachable(hosts))?;
@@ -98,13 +98,9 @@ fn forms(server: &Host) -> anyhow::Result<()> {
 }
 
 fn secrets(hosts: &[Host]) -> anyhow::Result<()> {
+    cluster("apply")?;
     let has_secret = |host: &Host| host.run("grep -r SECRET /etc/coracle/config.yaml.d").is_ok();
     ensure!(has_secret(&hosts[0]) && !has_secret(&hosts[1]), "only the server needs the key");
-    // As version 0.2.0 has written it.
-    let file = "etc/config.yaml.d/50-cluster.yaml";
-    hosts[1].write(file, &fs::read_to_string(hosts[0].dir.join(file))?)?;
-    ensure!(cluster("apply")?.contains("remove etcd-s3-access-key, etcd-s3-secret-key"));
-    ensure!(has_secret(&hosts[0]) && !has_secret(&hosts[1]), "the agent keeps the key");
     Ok(())
 }
 
