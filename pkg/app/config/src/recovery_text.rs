@@ -39,6 +39,8 @@ pub enum RecoveryTextError {
     BrokenKey(usize),
     #[error("line {0} is neither a comment nor a key; if it is the rest of the line before it, join the two")]
     Wrapped(usize),
+    #[error("it is quoted, or in JSON or RTF; save it as plain text")]
+    NotPlain,
 }
 
 /// The lines as `age` would read them.
@@ -103,6 +105,11 @@ fn length_of_line(part: &str, is_joined: bool) -> usize {
 }
 
 pub(crate) fn mend(text: &str) -> Result<MendedText, RecoveryTextError> {
+    // The marks of these forms would become part of the settings.
+    if text.starts_with("{\\rtf") || text.contains("\\n#:") || text.contains("\"#:") {
+        return Err(RecoveryTextError::NotPlain);
+    }
+
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut mended = MendedText { lines: Vec::new(), had_plain_text: false };
     let mut has_key = false;
@@ -204,6 +211,9 @@ mod tests {
             (text.replace(KEY_START, &format!("# {KEY_START}")), RecoveryTextError::KeyInComment(last)),
             (text.split(KEY_START).next().unwrap().to_owned(), RecoveryTextError::NoKey),
             (text.replace("bucket: new", "bucket:\nnew"), RecoveryTextError::Wrapped(5)),
+            (format!("{{\\rtf1 {text}}}"), RecoveryTextError::NotPlain),
+            (text.replace('\n', "\\n"), RecoveryTextError::NotPlain),
+            (text.replace('\n', "\"\n\""), RecoveryTextError::NotPlain),
         ] {
             assert_eq!(parse(damaged.as_bytes()).err().unwrap().downcast_ref(), Some(&cause));
         }

@@ -249,7 +249,8 @@ mod tests {
         let read = |bytes: &[u8]| Registries::parse(bytes).map(|all| all.mirrors["docker.io"][0].url.clone());
         let expected = "https://m.test/v2".to_owned();
         testkit::assert_saved_forms(text, &expected, read);
-        assert_eq!(read(text.replace("mirrors", "Mirrors").as_bytes()).expect("a good file"), expected);
+        let message = read(text.replace("mirrors", "Mirrors").as_bytes()).expect_err("refused").to_string();
+        assert!(message.contains(r#"unknown field "Mirrors""#), "{message}");
     }
 
     #[test]
