@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
+use component_base::files;
 use procfs::{Current as _, Meminfo};
 
 use crate::cpu_set::CpuSet;
@@ -52,7 +53,10 @@ pub struct MachineInfo {
 impl MachineInfo {
     pub fn read(root_dir: &Path) -> io::Result<Self> {
         let memory = Meminfo::current().map_err(io::Error::other)?;
-        let text = |path: &str| fs::read_to_string(path).map(|t| t.trim().to_owned()).unwrap_or_default();
+        let text = |path: &str| {
+            let bytes = files::or_problem(path.as_ref(), fs::read(path)).unwrap_or_default();
+            String::from_utf8_lossy(&bytes).trim().to_owned()
+        };
         let boot_id = procfs::sys::kernel::random::boot_id().map_err(io::Error::other)?;
         let machine_id = [text("/etc/machine-id"), boot_id.replace('-', "")].into_iter().find(|t| !t.is_empty());
         let machine_id = machine_id.unwrap_or_default();
