@@ -55,7 +55,7 @@ async fn a_new_key_file_needs_no_command() {
     let status = lab.run("secrets-encrypt status --require-encryption").unwrap();
     assert!(status.contains("key file") && !status.contains("earlier key"), "{status}");
 
-    // Version 0.3.0 needed the first of these, and refused the second.
+    // Scripts run this command after they have given the servers a key file.
     lab.run("secrets-encrypt rotate-keys").unwrap();
     assert!(lab.run("secrets-encrypt rotate-keys").unwrap_err().contains("append a new one"));
 }

@@ -127,7 +127,7 @@ async fn confirm_old_tokens(admin: &AdminOptions) -> anyhow::Result<()> {
     }
     let now = Timestamp::now();
     let Some(rotated) = answers(&report).filter_map(|server| server.rotated_at(now)).max() else {
-        eprintln!("warning: the servers run an earlier version, so pods were not checked for old tokens");
+        eprintln!("warning: no server knows the age of its key, so pods were not checked for old tokens");
         return Ok(());
     };
 

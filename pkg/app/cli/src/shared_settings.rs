@@ -18,7 +18,6 @@ use crate::local_service::until;
 use crate::output::{print_table, printable};
 use crate::{admin, saved_settings};
 
-const EARLIER: &str = "the server runs an earlier version of Coracle; upgrade all servers first";
 /// For the restarts of all servers.
 const WAIT_LIMIT: Duration = Duration::from_mins(5);
 /// A virtual address may move while a request is open.
@@ -36,10 +35,10 @@ pub fn run(action: SettingsAction) -> LocalBoxFuture<'static, anyhow::Result<()>
     })
 }
 
-/// It is empty if the server has an earlier version, or the user is no administrator.
+/// It is empty if the user is no administrator.
 pub async fn report(admin: &AdminOptions) -> anyhow::Result<SettingsReport> {
     match raw::get(&local_server::connect(admin).await?, SETTINGS_PATH).await {
-        Err(kube::Error::Api(status)) if matches!(status.code, 403..=405) => Ok(SettingsReport::default()),
+        Err(kube::Error::Api(status)) if status.code == 403 => Ok(SettingsReport::default()),
         answer => Ok(apimachinery::json::from_str(&answer.map_err(|error| anyhow!(raw::root_cause(&error)))?)?),
     }
 }
@@ -115,7 +114,6 @@ async fn store(admin: &AdminOptions, change: &SettingsChange) -> Result<(Setting
         Ok(revision) => {
             Ok((before, revision.as_u64().context("the server's response has no revision").map_err(Refused)?))
         }
-        Err(kube::Error::Api(status)) if status.code == 404 => Err(Refused(anyhow!(EARLIER))),
         Err(kube::Error::Api(status)) if status.code < 500 => Err(Refused(anyhow!("{}", status.message))),
         Err(kube::Error::Api(status)) => Err(Unavailable(anyhow!("{}", status.message))),
         Err(error) => Err(Unavailable(anyhow!("the server does not answer: {}", raw::root_cause(&error)))),

@@ -72,7 +72,7 @@ pub(crate) async fn check(admin: &AdminOptions) -> anyhow::Result<ClusterHealth>
     };
 
     let Some(client) = server.client().await else {
-        // A server of an earlier version has no socket.
+        // A server runs without its socket if it cannot create that, as on a full disk.
         return match local_server::try_port(admin, "/livez", HANG_LIMIT).await {
             Ok(client) => check_with(client).await,
             Err(error) => {

@@ -13,11 +13,12 @@ use storage::{Answerer, Member, Storage};
 pub enum NoAnswer {
     #[error("it does not answer")]
     Silent,
+    /// It does not know the topic, which is newer than its release.
     #[error("it runs an earlier version of Coracle")]
     Earlier,
 }
 
-/// The prefix of one part's messages. Earlier versions answer an unknown one with an error.
+/// The prefix of one part's messages. A server answers an unknown one with an error.
 #[derive(Clone, Copy)]
 pub struct PeerTopic(pub &'static [u8]);
 

@@ -24,8 +24,6 @@ pub enum Refusal {
     Unencrypted(String),
     #[error("server {server}: {why}")]
     Objection { server: String, why: String },
-    #[error("server {0}: it runs an earlier version of Coracle; upgrade all servers first")]
-    EarlierVersion(String),
 }
 
 fn possible_change(ranges: &str) -> &'static str {

@@ -42,7 +42,7 @@ pub struct ServerSettingsReport {
     pub pending: Vec<String>,
     /// How its files or its values differ from the cluster's.
     pub differences: Vec<String>,
-    /// One for each difference. Servers of 0.4.0 send none.
+    /// One for each difference.
     pub remedies: Vec<String>,
     /// Why it cannot use the cluster's settings.
     pub problem: Option<String>,
@@ -76,7 +76,7 @@ impl SettingsReport {
             if !pending.is_empty() && problem.is_none() {
                 let keys = pending.join(", ");
                 let are_all_up = self.servers.iter().all(|server| server.absence.is_none());
-                let when = if are_all_up { "in its turn" } else { "when all servers are up and upgraded" };
+                let when = if are_all_up { "in its turn" } else { "when all servers are up" };
                 lines.push(format!("server {name} restarts for {keys} {when}"));
             }
         }
@@ -85,11 +85,9 @@ impl SettingsReport {
 
     /// The differences that last, as messages with their remedies. Those with the same remedy are one.
     pub fn findings(&self) -> Vec<(String, String)> {
-        const UPGRADE: &str = "Upgrade this server; `coracle status` then names the remedy.";
         let mut by_remedy = BTreeMap::<&str, Vec<String>>::new();
         for ServerSettingsReport { name, differences, remedies, .. } in &self.servers {
-            for (at, difference) in differences.iter().enumerate() {
-                let remedy = remedies.get(at).map_or(UPGRADE, String::as_str);
+            for (difference, remedy) in differences.iter().zip(remedies) {
                 by_remedy.entry(remedy).or_default().push(format!("server {name} {difference}"));
             }
         }

@@ -170,11 +170,10 @@ fn settings_problems(report: &SettingsReport) -> Vec<Problem> {
     report.problems().into_iter().map(problem).chain(report.findings().into_iter().map(difference)).collect()
 }
 
-/// `None` if the server has no bucket, or cannot be asked: it has an earlier version, or the user is no administrator. The
-/// leader's last check then stands.
+/// `None` if the server has no bucket, or the user is no administrator. The leader's last check then stands.
 async fn check_backups(client: &Client) -> Option<BackupStatus> {
     match get::<Option<_>>(client, BACKUP_CHECK_PATH).await {
-        Err(kube::Error::Api(status)) if matches!(status.code, 403..=405) => None,
+        Err(kube::Error::Api(status)) if status.code == 403 => None,
         Err(error) => Some(BackupStatus::Unknown {
             problems: vec![format!("the backups cannot be checked: {}", raw::root_cause(&error))],
         }),

@@ -34,7 +34,7 @@ fn can_be_asked(node: &Node) -> bool {
         && !node_faults::has(node, KUBELET_UNREACHABLE)
 }
 
-/// Without an answer, as from an earlier version, the condition stands. Other checks name a node that cannot be reached.
+/// Without an answer, the condition stands. Other checks name a node that cannot be reached.
 async fn ask(client: &Client, path: String, condition: &mut NodeCondition) {
     if let Ok(Value::String(cause)) = raw::send(client, "POST", &path, &Value::Null).await {
         "True".clone_into(&mut condition.status);

@@ -191,6 +191,13 @@ fn judge(node: &Node, servers: &[&str]) -> Vec<Problem> {
         )];
     }
 
+    // The servers refuse its reports, so its conditions are old.
+    let version = node.status.as_ref().and_then(|status| status.node_info.as_ref()).map(|info| &*info.kubelet_version);
+    if let Some(Err(refusal)) = version.and_then(Release::in_git_version).map(|release| release.check("it")) {
+        let remedy = format!("Upgrade NAME, and start it if it is off. {LOST_MACHINE}");
+        return vec![problem(area::NODES, "ReleaseTooOld", &refusal.to_string(), &remedy)];
+    }
+
     // The other conditions of a silent node are old.
     let Some(ready) = condition(node, "Ready").filter(|ready| ready.status != "Unknown") else {
         let pings = if is_suspected(node) { ", and most servers get no answer to their pings" } else { "" };
@@ -201,12 +208,6 @@ fn judge(node: &Node, servers: &[&str]) -> Vec<Problem> {
             &absence_remedy,
         )];
     };
-
-    // The servers refuse its reports, so its conditions are old too.
-    let version = node.status.as_ref().and_then(|status| status.node_info.as_ref()).map(|info| &*info.kubelet_version);
-    if let Some(Err(refusal)) = version.and_then(Release::in_git_version).map(|release| release.check("it")) {
-        return vec![problem(area::NODES, "ReleaseTooOld", &refusal.to_string(), "Upgrade NAME.")];
-    }
 
     let mut problems = Vec::new();
     if ready.status != "True" {
@@ -267,6 +268,15 @@ mod tests {
         let node = from_value(json!({"metadata": {"name": "a"}})).unwrap();
         assert!(judge(&node, &["a"])[0].remedy.contains("restart coracle`"));
         assert!(judge(&node, &["b"])[0].remedy.contains("restart coracle-agent`"));
+    }
+
+    #[test]
+    fn a_node_of_an_old_release_is_named_for_that() {
+        for (version, reason) in [("v1.37.0+coracle0.5.0", "ReleaseTooOld"), ("v1.37.0", "NoHeartbeat")] {
+            let status = json!({"nodeInfo": {"kubeletVersion": version}});
+            let node = from_value(json!({"metadata": {"name": "a"}, "status": status})).unwrap();
+            assert_eq!(judge(&node, &[])[0].reason, reason);
+        }
     }
 
     #[test]

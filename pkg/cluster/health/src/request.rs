@@ -20,7 +20,6 @@ pub enum CheckError {
 
 fn explain(error: &kube::Error) -> String {
     match error {
-        kube::Error::Api(status) if status.code == 404 => "the server runs an earlier version of Coracle".to_owned(),
         kube::Error::Api(status) => status.message.clone(),
         error => raw::root_cause(error),
     }

@@ -91,7 +91,7 @@ pub enum Error {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Progress {
-    /// That of the [`Request`]; empty on servers of earlier versions.
+    /// That of the [`Request`].
     pub id: String,
     pub is_running: bool,
     /// The steps that are done.

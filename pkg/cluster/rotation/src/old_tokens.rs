@@ -37,11 +37,8 @@ pub(crate) fn key_age(since: u64, now: Timestamp) -> u64 {
 
 /// The time since which a server has signed with the present key, in Unix seconds. The age counts only if the date is in the
 /// future, because it may be much too low.
-pub(crate) fn rotated_at(since: u64, age: Option<u64>, now: Timestamp) -> i64 {
-    match age {
-        Some(age) if is_in_future(time_of(since), now) => now.as_second().saturating_sub_unsigned(age),
-        _ => since.cast_signed(),
-    }
+pub(crate) fn rotated_at(since: u64, age: u64, now: Timestamp) -> i64 {
+    if is_in_future(time_of(since), now) { now.as_second().saturating_sub_unsigned(age) } else { since.cast_signed() }
 }
 
 /// The present key has signed all tokens since `rotated`. Both times are in Unix seconds.
@@ -86,8 +83,7 @@ mod tests {
 
     #[test]
     fn a_key_from_the_future_counts_from_its_first_report() {
-        let rotated =
-            |since, on_server, here| rotated_at(since, Some(key_age(since, time_of(on_server))), time_of(here));
+        let rotated = |since, on_server, here| rotated_at(since, key_age(since, time_of(on_server)), time_of(here));
         assert_eq!([1000, 5000].map(|now| rotated(9_000_000, now, now)), [1000; 2]);
         assert_eq!(rotated(8000, 1000, 8100), 8000, "the server's clock is the wrong one");
     }

@@ -25,8 +25,6 @@ use crate::{Error, Progress, old_tokens};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for the questions of an operation, which should not fail because a machine is busy.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-const EARLIER: &str = "it runs an earlier version of Coracle; upgrade all servers first";
-/// The answer to an unknown message, in every version.
 const UNKNOWN: &str = "it does not know this message; upgrade all servers";
 
 /// A message between servers, as JSON. The answer is a `Result` with a text as its error.
@@ -39,7 +37,7 @@ pub(crate) enum PeerMessage {
     Check(KeySet),
     Install(KeySet),
     EraseHistory,
-    /// Answered with an [`ServerInspection`]. Servers that do not know it cannot erase their history reliably either.
+    /// Answered with an [`ServerInspection`].
     Inspect,
     /// Answered with the secret of the server token, if this is its hash.
     Token(String),
@@ -54,11 +52,11 @@ pub struct ServerReport {
     /// A replacement of the CAs has begun, but not finished.
     pub is_replacing_authorities: bool,
     pub has_previous_service_keys: bool,
-    /// When the server got the key that signs tokens, in Unix seconds. Earlier versions do not say.
+    /// When the server got the key that signs tokens, in Unix seconds; `None` if its file has no date.
     pub service_key_since: Option<u64>,
-    /// The seconds for which the server has surely had that key, even if a fast clock has dated it. Version 0.5.0 does not say.
+    /// The seconds for which the server has surely had that key, even if a fast clock has dated it.
     pub service_key_age: Option<u64>,
-    /// The ID of the last key in the server's key file. Earlier versions do not say.
+    /// The ID of the last key in the server's key file, if it has one.
     pub newest_file_key: Option<String>,
     /// The ID of the key that encrypts Secrets.
     pub secrets_key: Option<String>,
@@ -66,14 +64,14 @@ pub struct ServerReport {
     /// The number of Secrets by the ID of their key; an empty one for plain text.
     pub secrets: BTreeMap<String, usize>,
     pub progress: Option<Progress>,
-    /// The server that collects the reports adds it, unless an operation runs or it is of an earlier version.
+    /// The server that collects the reports adds it, unless an operation runs.
     pub inspection: Option<Result<ServerInspection, String>>,
 }
 
 impl ServerReport {
     /// The time since which the server has surely signed tokens with its present key, in Unix seconds.
     pub fn rotated_at(&self, now: Timestamp) -> Option<i64> {
-        Some(old_tokens::rotated_at(self.service_key_since?, self.service_key_age, now))
+        Some(old_tokens::rotated_at(self.service_key_since?, self.service_key_age?, now))
     }
 }
 
@@ -196,7 +194,7 @@ impl RotationServer {
         let answer = answer.map_err(|error| failed(error.to_string()))?;
         let answer: Result<T, String> =
             apimachinery::json::from_slice(&answer).map_err(|_| failed("its answer is unreadable".to_owned()))?;
-        answer.map_err(|why| failed(if why == UNKNOWN { EARLIER.to_owned() } else { why }))
+        answer.map_err(failed)
     }
 
     /// The report of each of these servers, with its name.

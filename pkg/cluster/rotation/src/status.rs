@@ -76,9 +76,7 @@ fn unchecked(name: &str, server: &ServerReport) -> Option<String> {
     match &server.inspection {
         Some(Ok(_)) => None,
         Some(Err(error)) => Some(format!("The store's files were not checked: {error}.")),
-        None => Some(format!(
-            "The store's files of {name} were not checked: the server that answers runs an earlier version of Coracle."
-        )),
+        None => Some(format!("The store's files of {name} were not checked.")),
     }
 }
 
@@ -101,7 +99,7 @@ fn unfinished(servers: &[(&str, &ServerReport)]) -> Vec<String> {
     report("The store's files still have Secrets in plain text", &found(|found| found.has_plain_text));
     report("The store's files still have Secrets with an earlier key", &found(|found| found.has_earlier_versions));
     report("A new key is not in use yet", &found(|found| found.has_next_key));
-    // Version 0.2.0 kept one after a complete rotation.
+    // A single one is a leftover, which `leftovers` names.
     report("Several earlier keys remain", &found(|found| found.previous_keys.len() > 1));
     problems
 }

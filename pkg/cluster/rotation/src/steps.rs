@@ -110,7 +110,7 @@ impl<'a> RotationRun<'a> {
     }
 
     async fn enable_encryption(&mut self) -> Result<(), Error> {
-        // Before any change: it fails if a server is too old to erase its history.
+        // Before any change: it fails if a server cannot read its store's files.
         self.server.inspections().await?;
         if self.keys.secrets_key().is_none() && !self.keys.has_next_secrets_key() {
             self.prepare_secrets_key().await?;

@@ -40,7 +40,7 @@ impl CertificateRequest {
     }
 }
 
-/// The kinds of objects that can ask for a certificate. Servers of 0.5.0 send no kind, and mean an Ingress.
+/// The kinds of objects that can ask for a certificate.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum AskerKind {
     #[default]
@@ -66,7 +66,6 @@ impl AskerKind {
 
 /// The Ingress or Gateway that asks for a host's certificate, and gets the Events about it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(default)]
 pub struct AskingIngress {
     pub kind: AskerKind,
     pub name: String,

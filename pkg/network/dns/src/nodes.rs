@@ -10,7 +10,7 @@ use reachability::{NodeNetwork, UnreachablePeers};
 
 /// The port of every node's server. Port 53 stays free for other programs.
 pub const PORT: u16 = 10053;
-/// The Node condition that is `False` while the node's server listens on that port. Older versions do not have it.
+/// The Node condition that is `False` while the node's server listens on that port.
 pub const CONDITION: &str = failover::node_faults::DNS_UNAVAILABLE;
 const STAND_INS_MAX: usize = 4;
 

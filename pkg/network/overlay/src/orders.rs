@@ -6,18 +6,15 @@ use crate::transport::ClusterTransport;
 
 const REASON_MAX: usize = 400;
 
-/// Whether a server must write `goal` on this Node. Earlier versions and stock kubelets read no orders.
+/// Whether a server must write `goal` on this Node. Stock kubelets read no orders.
 pub fn needs_order(node: &Node, goal: ClusterTransport) -> bool {
     node.state().is_some_and(|state| node.order().unwrap_or(state.transport.goal()) != goal)
 }
 
 /// The reason why a node cannot follow new settings with this backend.
 pub fn obstacle(node: &Node, backend: Backend) -> Option<String> {
-    let reason = match node.state() {
-        Some(mut state) if state.transport.backend != backend => state.obstacles.remove(backend.as_str())?,
-        None if node.announced_backend().is_some() => "runs an earlier version of Coracle; upgrade it".to_owned(),
-        _ => return None,
-    };
+    let mut state = node.state().filter(|state| state.transport.backend != backend)?;
+    let reason = state.obstacles.remove(backend.as_str())?;
 
     // The node has written this text, and a terminal shows it.
     let reason = String::from_iter(reason.chars().filter(|letter| !letter.is_control()).take(REASON_MAX));

@@ -81,10 +81,9 @@ impl Node {
         self.ranges().eq(other.ranges()) && keys.iter().all(|key| self.annotation(key) == other.annotation(key))
     }
 
-    /// `None` for a node of an earlier version, which may also have left a later version's state behind.
+    /// `None` for a node that does not run Coracle's pod network.
     pub fn state(&self) -> Option<NodeState> {
-        let state: NodeState = json::from_str(self.annotation(STATE)).ok()?;
-        (self.announced_backend() == Some(state.transport.backend)).then_some(state)
+        json::from_str(self.annotation(STATE)).ok()
     }
 
     pub fn order(&self) -> Option<ClusterTransport> {

@@ -203,7 +203,7 @@ impl ServerProblems {
         problems
     }
 
-    /// Each server's result, in the order of `members`. Servers of earlier versions have none.
+    /// Each server's result, in the order of `members`. One that does not answer has none.
     async fn try_virtual_ip(&self, members: &[Member], servers: &[AskedServer]) -> Vec<Option<FailedPorts>> {
         if self.context.current_options().virtual_addresses.vip.is_none() {
             return Vec::new();

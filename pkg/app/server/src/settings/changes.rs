@@ -53,7 +53,7 @@ impl SettingsPeers {
         let (own, refusal) = loop {
             self.storage.read_barrier().await?;
             let (revision, stored) = stored::read(&self.storage);
-            // An earlier version leaves the record out when it replaces the key for Secrets.
+            // The saved copy stands in for a record that cannot be read, as when its key is gone.
             let mut record = stored.as_ref().ok().or(known).cloned().unwrap_or_default();
             record.inherit(&start.inherited);
             if start.keeps_wireguard {

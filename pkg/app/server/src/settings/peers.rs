@@ -159,8 +159,7 @@ impl SettingsPeers {
 
         match self.ask(member, &PeerQuestion::Check(proposal.record.clone(), proposal.keys.clone())).await {
             Ok(report) => report.problem.map_or(CheckAnswer::Agrees, CheckAnswer::Objects),
-            Err(NoAnswer::Silent) => CheckAnswer::Silent,
-            Err(NoAnswer::Earlier) => CheckAnswer::EarlierVersion,
+            Err(_) => CheckAnswer::Silent,
         }
     }
 

@@ -20,7 +20,6 @@ pub struct Proposal {
     pub record: SettingsRecord,
     /// The keys to check. Without one, no server gets a new value, and none needs to be asked.
     pub keys: Vec<String>,
-    is_command: bool,
 }
 
 /// A server's response to a proposal.
@@ -29,8 +28,6 @@ pub enum CheckAnswer {
     Objects(String),
     /// It checks the values when it returns.
     Silent,
-    /// Its version shares no settings.
-    EarlierVersion,
 }
 
 impl ClusterFacts {
@@ -55,7 +52,7 @@ impl Proposal {
         let mut record = facts.record.clone();
         record.change(change, &facts.members);
         check_ranges(&facts.record, &record, book)?;
-        Ok(Self { record, keys: change.values.keys().cloned().collect(), is_command: true })
+        Ok(Self { record, keys: change.values.keys().cloned().collect() })
     }
 
     /// An edit, a join or a restore. `goal` is one of [`OwnSettings::goals`].
@@ -75,16 +72,14 @@ impl Proposal {
         let of_server = |server: &String| (old.values_of(server, book), record.values_of(server, book));
         let values = Vec::from_iter(facts.members.iter().chain([&own.server]).map(of_server));
         let is_new = |key: &&String| values.iter().any(|(old, new)| !book.are_equal(key, old.get(*key), new.get(*key)));
-        Ok(Self { keys: book.rules.keys().filter(is_new).cloned().collect(), record, is_command: false })
+        Ok(Self { keys: book.rules.keys().filter(is_new).cloned().collect(), record })
     }
 
     /// The record, unless a server objects. `answers` are by the servers' names.
     pub fn decide(self, answers: Vec<(String, CheckAnswer)>) -> Result<SettingsRecord, Refusal> {
         for (server, answer) in answers {
-            match answer {
-                CheckAnswer::Objects(why) => return Err(Refusal::Objection { server, why }),
-                CheckAnswer::EarlierVersion if self.is_command => return Err(Refusal::EarlierVersion(server)),
-                CheckAnswer::Agrees | CheckAnswer::Silent | CheckAnswer::EarlierVersion => {}
+            if let CheckAnswer::Objects(why) = answer {
+                return Err(Refusal::Objection { server, why });
             }
         }
         Ok(self.record)

@@ -55,7 +55,7 @@ pub struct SettingsRecord {
     keys: BTreeMap<String, KeyHistory>,
     /// A command made the last change, and waits for the restarts.
     pub is_awaited: bool,
-    /// By server. A server of 0.4.0 drops them when it writes, and the others add theirs again.
+    /// By server.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     local_items: BTreeMap<String, Vec<String>>,
 }

@@ -192,11 +192,7 @@ fn refusals(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     k.run("delete service vpn")?;
     refused(&hosts[0], "settings set pod-mtu=1200", &["IPv6 needs at least 1280"])?;
 
-    // An agent of 0.3.0 announces its backend without this state.
     hosts[3].terminate()?;
-    k.run("annotate node agent-1 coracle.io/pod-network-")?;
-    refused(&hosts[0], &format!("settings set {WIREGUARD}"), &["agent-1 runs an earlier version"])?;
-
     hosts[3].launch(&line)?;
     k.until(state, |text| text.contains("vxlan") && !text.contains("obstacles")).map(drop)
 }

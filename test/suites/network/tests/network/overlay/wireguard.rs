@@ -101,7 +101,6 @@ fn servers_order_only_differences_and_name_obstacles() {
 
     node.metadata.annotations.remove(STATE);
     assert_eq!(needs(&node), [false, false]);
-    assert!(obstacle(&node, Vxlan).unwrap().starts_with("Node a runs an earlier version"));
     assert_eq!(obstacle(&Node::default(), Vxlan), None, "it is not in the pod network");
 }
 
