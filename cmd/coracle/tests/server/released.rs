@@ -16,13 +16,14 @@ use crate::running::{CONFIG, Server, coracle, get};
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 
 /// The archives in `test/released`.
-const RELEASES: [&str; 6] = [
+const RELEASES: [&str; 7] = [
     "v1.tar.zst",
     "v1-93dd8ba.tar.zst",
     "v1-b1f8eaa6.tar.zst",
     "v1-5c0cf736.tar.zst",
     "v1-5c331791.tar.zst",
     "v1-578eb274.tar.zst",
+    "v1-fb6f2741.tar.zst",
 ];
 
 /// Unpacks the files of a release.

@@ -24,6 +24,8 @@ pub const CORE: &[(&str, Scenario)] = &[
     ("wireguard_hides_traffic_after_a_restore", super::wireguard::change::not_by_a_restore),
     ("settings_reach_all_servers", super::cluster_settings::reach_all_servers),
     ("a_released_cluster_is_recovered", super::volumes::released::recovered),
+    ("the_last_released_bucket_is_recovered", super::volumes::released::last_bucket_recovered),
+    ("released_nodes_go_on", super::volumes::released::nodes_go_on),
     ("a_cluster_is_reset", backup::reset),
     ("a_snapshot_is_restored_anywhere", backup::restored),
     ("pods_outlive_restarts", life::restarts),

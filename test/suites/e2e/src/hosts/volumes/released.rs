@@ -1,5 +1,5 @@
-//! A cluster of version 0.4.0 goes on from its data directory, and returns from its bucket. One of version 0.5.0 returns
-//! from its bucket, and its bad upgrade is undone. `test/released/README.md` describes them.
+//! The clusters of released versions go on from their data directories, and return from their buckets.
+//! `test/released/README.md` describes them.
 
 use std::fs;
 use std::path::Path;
@@ -41,8 +41,64 @@ pub fn recovered() -> anyhow::Result<()> {
             blank.coracle("volume backup -n notes data --verify")?;
             blank.switch_off()
         })?;
-        step("a bad upgrade in a bucket is undone", || undo_bad_upgrade(&hosts[2]))
+        step("a bad upgrade in a bucket is undone", || undo_bad_upgrade(&hosts[2], "bucket-578eb274.tar.zst"))
     })
+}
+
+pub fn last_bucket_recovered() -> anyhow::Result<()> {
+    explained(vec![lean_host("wiki", 1)?], |hosts| undo_bad_upgrade(&hosts[0], "bucket-fb6f2741.tar.zst"))
+}
+
+/// The machines have other addresses than they had, and an empty containerd.
+pub fn nodes_go_on() -> anyhow::Result<()> {
+    explained(vec![lean_host("h1", 1)?, lean_host("h2", 2)?, lean_host("w5", 3)?, lean_host("w6", 4)?], |hosts| {
+        unpack_release(&hosts[0], "server-fb6f2741.tar.zst")?;
+        unpack_release(&hosts[1], "agent-fb6f2741.tar.zst")?;
+        hosts[0].launch("server --volume-backups --snapshot-dir=/var/lib/coracle/usb/coracle")?;
+        let join = format!("agent --server=https://{}:6443 --token=lab-token-lab-token", hosts[0].address);
+        hosts[1].launch(&join)?;
+
+        for (host, archive) in hosts[2..].iter_mut().zip(["wiki-578eb274.tar.zst", "wiki-fb6f2741.tar.zst"]) {
+            step(&format!("the store of {archive} has its last write"), || {
+                unpack_release(host, archive)?;
+                host.launch("server --disable-agent --node-name=h1")?;
+                host.kubectl()?.until_ok("-n notes get configmap/only-in-log secret/acme-wiki.example")?;
+                host.switch_off()
+            })?;
+        }
+        let sum = fs::read_to_string(hosts[1].dir.join("volume.sha256"))?;
+        step("the pod returns with its volume and its Secret", || check_pod(&hosts[0], &sum))?;
+        step("the directories are migrated", || check_directories(&hosts[0], &hosts[1]))?;
+        step("the backup in the directory is restored", || {
+            hosts[0].coracle("volume restore data --as old --node h2 --time 2027-01-09T13:05:00Z")?;
+            let row = row_in(&hosts[0], "default", "old")?;
+            let found = in_directory(&hosts[1].path(text(&row["path"])), "sha256sum numbers")?;
+            ensure!(found == sum, "the backup has other data: {found}");
+            Ok(())
+        })
+    })
+}
+
+fn check_pod(server: &Host, sum: &str) -> anyhow::Result<()> {
+    let k = server.kubectl()?;
+    let password = k.until_ok("exec deploy/notes -- cat /login/password")?;
+    ensure!(password == "throwaway", "the pod has another Secret");
+
+    let numbers = k.run("exec deploy/notes -- cat /data/numbers")?;
+    fs::write(server.dir.join("numbers"), numbers)?;
+    let found = in_directory(&server.dir, "sha256sum numbers")?;
+    ensure!(found == sum, "the pod has other data: {found}");
+    Ok(())
+}
+
+fn check_directories(server: &Host, agent: &Host) -> anyhow::Result<()> {
+    for host in [server, agent] {
+        host.run("test -s /var/lib/coracle/VERSION")?;
+    }
+    server.run("test ! -e /var/lib/coracle/agent/reserves-no-memory")?;
+    let copies = agent.run("find /var/lib/coracle/agent/kubelet/checkpoints -name secret-*")?;
+    ensure!(copies.is_empty(), "the agent keeps a plain Secret: {copies}");
+    Ok(())
 }
 
 /// Serves the bucket among these unpacked files, and gives its new address to a blank machine.
@@ -54,10 +110,10 @@ fn serve_bucket(files: &Path, blank: &Host) -> anyhow::Result<Administrator> {
     Ok(admin)
 }
 
-/// The commands are those of version 0.5.0. The switch has no route to the CA that the cluster's settings name.
-fn undo_bad_upgrade(blank: &Host) -> anyhow::Result<()> {
+/// The commands are those of the released versions. The switch has no route to the CA that the cluster's settings name.
+fn undo_bad_upgrade(blank: &Host, archive: &str) -> anyhow::Result<()> {
     const STATE: &str = "-n notes exec deployment/wiki -- sh -c 'echo $VERSION; cat /data/db'";
-    unpack_release(blank, "bucket-578eb274.tar.zst")?;
+    unpack_release(blank, archive)?;
     let admin = serve_bucket(&blank.dir, blank)?;
 
     let recovery = RecoverOutput::run(blank, &format!("coracle recover {} --yes", admin.key))?;
