@@ -142,7 +142,8 @@ fn network_use(options: &CheckOptions) -> NetworkUse {
     network.cluster_cidr = value("cluster-cidr").and_then(|text| text.parse().ok()).unwrap_or(network.cluster_cidr);
     let mut flannel_backend = value("flannel-backend").unwrap_or_else(|| "vxlan".to_owned());
     let mut disable: Vec<String> = value("disable").unwrap_or_default().split(',').map(str::to_owned).collect();
-    if let Some(info) = join::node::saved_info(&options.data_dir) {
+    // Only root may read it, and the start of an agent reports a damaged one.
+    if let Ok(Some(info)) = join::node::saved_info(&options.data_dir) {
         network.adopt(&info);
         flannel_backend = info.flannel_backend;
         disable.extend(info.disabled);

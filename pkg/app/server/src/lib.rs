@@ -122,7 +122,7 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
         outdated::stand_back(&options.common.data_dir, runnable_node.as_ref()).await?;
         let joining = joining?;
         let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
-        if let Some(refusal) = CopyRefusal::find(&context.options.common.data_dir) {
+        if let Some(refusal) = CopyRefusal::find(&context.options.common.data_dir)? {
             drop((listener, peer_listener));
             return rivals::stand_aside(&context, refusal, runnable_node).await;
         }

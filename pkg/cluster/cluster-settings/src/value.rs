@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
-use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -110,13 +109,10 @@ pub fn remove_unused_copies<'a>(
     directory: &Path,
     used: impl Iterator<Item = (&'a String, &'a SettingValue)>,
 ) -> Result<(), SettingsError> {
-    let entries = match std::fs::read_dir(directory) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(SettingsError::file(directory))?,
-    };
+    let entries = component_base::files::entries(directory).map_err(SettingsError::file(directory))?;
     let kept: Vec<String> = used.flat_map(|(key, value)| value.copies(key)).collect();
 
-    for entry in entries.flatten().filter(|entry| !kept.iter().any(|name| entry.file_name() == name.as_str())) {
+    for entry in entries.iter().filter(|entry| !kept.iter().any(|name| entry.file_name() == name.as_str())) {
         let path = entry.path();
         if !path.is_dir() {
             std::fs::remove_file(&path).map_err(SettingsError::file(&path))?;

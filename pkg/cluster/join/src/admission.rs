@@ -49,7 +49,7 @@ impl NodeAdmission {
         let first = |pem: &str| pki::tls::certs_from_pem(pem.as_bytes()).ok()?.into_iter().next();
         let current = first(&self.cluster.current_authority().await?);
         let known = first(&self.cluster.roots().to_pem());
-        let signer = self.directory.load().and_then(|(_, info)| first(&info.client_ca));
+        let signer = self.directory.load()?.and_then(|(_, info)| first(&info.client_ca));
         let cert = own.certificate().ok_or(Error::IssuedCertificate)?;
         // The node may have learned of the new CAs, but not got their certificate any more.
         if current != known || signer.is_some_and(|signer| !pki::inspect::is_signed_by(&cert, &signer)) {
@@ -88,7 +88,7 @@ impl NodeAdmission {
 
     /// The servers, whose certificates this node trusts, with a token of their present or an earlier CA.
     async fn trusted_with(&self, token: JoinToken) -> Result<ClusterClient, Error> {
-        match self.directory.history().fits(&token) {
+        match self.directory.history()?.fits(&token) {
             true => Ok(self.cluster.using(token)),
             false => self.cluster.vouched_for_by(&token, self.directory.servers()).await,
         }
@@ -100,7 +100,7 @@ impl NodeAdmission {
             return Err(Error::Token(TokenProblem::NoHash));
         }
         let cluster = self.cluster.vouched_for_by(&token, self.directory.servers()).await?;
-        let history = self.directory.history();
+        let history = self.directory.history()?;
         if history.has_held(&token) {
             return Err(Error::Token(TokenProblem::Unchanged));
         }

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 
 use component_base::durable;
 use pki::{JoinToken, Sans, SignerName};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::node_certificate::NodeCertificate;
+use crate::node_certificate::{NodeCertificate, read};
 use crate::protocol::{ClusterInfo, ClusterInfoResponse, ClusterTimeline};
 
 const HISTORY: &str = "history.json";
@@ -57,11 +58,16 @@ impl ClusterDirectory {
         }
     }
 
-    /// The CA's certificate and the cluster info of the last start; both or nothing.
-    pub fn load(&self) -> Option<(String, ClusterInfo)> {
-        let ca_pem = std::fs::read_to_string(self.authority()).ok()?;
-        let info = apimachinery::json::from_slice(&std::fs::read(self.info()).ok()?).ok()?;
-        Some((ca_pem, info))
+    /// Whether [`Self::load`] has its files, whatever is in them.
+    pub fn has_joined(&self) -> bool {
+        self.authority().exists() && self.info().exists()
+    }
+
+    /// The CA's certificate and the cluster info of the last start; both or nothing. A file that cannot be read is an
+    /// error, because a first join that fails would remove the node's keys.
+    pub fn load(&self) -> Result<Option<(String, ClusterInfo)>, Error> {
+        let ca_pem = read(&self.authority())?.map(String::from_utf8_lossy_owned);
+        Ok(ca_pem.zip(read_json(&self.info())?))
     }
 
     pub fn save_authority(&self, ca_pem: &str) -> Result<(), Error> {
@@ -70,7 +76,7 @@ impl ClusterDirectory {
 
     /// Saves what a trusted server has said. Writes only what has changed.
     pub fn save(&self, response: &ClusterInfoResponse) -> Result<(), Error> {
-        let mut history = self.history();
+        let mut history = self.history()?;
         history.add(response);
         for (path, bytes) in [
             (self.0.join(HISTORY), serde_json::to_vec(&history)?),
@@ -85,7 +91,7 @@ impl ClusterDirectory {
 
     /// Notes a token that the agent has while the servers accept it.
     pub fn note_held(&self, token: &JoinToken) -> Result<(), Error> {
-        let mut history = self.history();
+        let mut history = self.history()?;
         if token.ca_hash.is_none() || !history.fits(token) || history.has_held(token) {
             return Ok(());
         }
@@ -95,15 +101,14 @@ impl ClusterDirectory {
         Ok(durable::write_private(&self.0.join(HISTORY), &serde_json::to_vec(&history)?)?)
     }
 
-    /// Version 0.2.0 has no file for it, so the saved CAs count too.
-    pub fn history(&self) -> ClusterHistory {
-        let bytes = std::fs::read(self.0.join(HISTORY)).unwrap_or_default();
-        let mut history: ClusterHistory = apimachinery::json::from_slice(&bytes).unwrap_or_default();
-        if let Some((ca_pem, info)) = self.load() {
+    /// The file may be missing, so the saved CAs count too. One that cannot be read must not make a held token look new.
+    pub fn history(&self) -> Result<ClusterHistory, Error> {
+        let mut history: ClusterHistory = read_json(&self.0.join(HISTORY))?.unwrap_or_default();
+        if let Some((ca_pem, info)) = self.load()? {
             history.authorities.insert(pki::fingerprint(ca_pem.as_bytes()));
             history.add_authorities(&info.server_ca);
         }
-        history
+        Ok(history)
     }
 
     /// The certificate that the kubelet presents at `ips`.
@@ -128,6 +133,11 @@ impl ClusterDirectory {
             tracing::warn!(%error, directory = %self.0.display(), "cannot remove the files of the failed join");
         }
     }
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Error> {
+    let parsed = read(path)?.map(|bytes| apimachinery::json::from_slice(&bytes)).transpose();
+    parsed.map_err(|cause| Error::Damaged { path: path.to_owned(), cause })
 }
 
 /// Tells this node's cluster from others, also after its CAs were replaced or it was restored.
@@ -192,9 +202,25 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let directory = ClusterDirectory::create(&dir.path().join("data")).expect("created");
         directory.save(&response("", 1)).expect("saved");
-        assert!(directory.load().is_none(), "both or nothing");
+        assert!(directory.load().expect("read").is_none(), "both or nothing");
         directory.save_authority("ca").expect("written");
-        assert_eq!(directory.load().expect("both").1.cluster_domain, "cluster.local");
+        assert_eq!(directory.load().expect("read").expect("both").1.cluster_domain, "cluster.local");
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_is_not_a_missing_one() {
+        for name in ["cluster.json", HISTORY] {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let directory = ClusterDirectory::create(dir.path()).expect("created");
+            directory.save_authority("ca").expect("written");
+            directory.save(&response("", 1)).expect("saved");
+            let file = directory.0.join(name);
+
+            std::fs::write(&file, "{").expect("damaged");
+            assert!(matches!(directory.history(), Err(Error::Damaged { .. })) && directory.has_joined(), "{name}");
+            std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).expect("replaced");
+            assert!(matches!(directory.history(), Err(Error::File { .. })), "{name}");
+        }
     }
 
     #[test]
@@ -212,7 +238,7 @@ mod tests {
         }
         directory.save(&response(&new, 7)).expect("saved");
 
-        assert_eq!(tokens.map(|token| directory.history().has_held(&token)), [true, false, false]);
+        assert_eq!(tokens.map(|token| directory.history().expect("read").has_held(&token)), [true, false, false]);
     }
 
     #[test]
@@ -223,7 +249,7 @@ mod tests {
             .map(|name| pki::CertificateAuthority::generate(name).expect("made").cert_pem());
         directory.save_authority(&pems[0]).expect("written");
         pems[..3].iter().for_each(|pem| directory.save(&response(pem, 7)).expect("saved"));
-        let history = directory.history();
+        let history = directory.history().expect("read");
         let token = |pem: &String| JoinToken::parse(&format!("K10{}::server:x", pki::fingerprint(pem.as_bytes())));
         assert_eq!(pems.each_ref().map(|pem| history.fits(&token(pem).expect("a token"))), [true, true, true, false]);
         let timeline =

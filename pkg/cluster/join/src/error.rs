@@ -35,6 +35,8 @@ pub enum Error {
     File { path: PathBuf, cause: io::Error },
     #[error("{} cannot be used; to join again, delete its Node and run `coracle machine rejoin`: {cause}", .path.display())]
     NodeKey { path: PathBuf, cause: pki::Error },
+    #[error("{} is damaged; to join again, delete this machine's Node and run `coracle machine rejoin`: {cause}", .path.display())]
+    Damaged { path: PathBuf, cause: serde_json::Error },
     #[error("joining as node {node:?}: {cause}")]
     Node { node: String, cause: Box<Self> },
     /// A CertificateSigningRequest was denied, or has failed.

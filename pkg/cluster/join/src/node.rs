@@ -34,18 +34,18 @@ const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether an agent with this data directory has joined a cluster.
 pub fn has_joined(data_dir: &Path) -> bool {
-    saved_info(data_dir).is_some()
+    ClusterDirectory::of(data_dir).has_joined()
 }
 
 /// The settings of the cluster that the agent has joined.
-pub fn saved_info(data_dir: &Path) -> Option<ClusterInfo> {
-    ClusterDirectory::of(data_dir).load().map(|(_, info)| info)
+pub fn saved_info(data_dir: &Path) -> Result<Option<ClusterInfo>, Error> {
+    Ok(ClusterDirectory::of(data_dir).load()?.map(|(_, info)| info))
 }
 
 /// A client with the node's saved certificate, for another process than the agent's. `server` is a URL.
 pub fn saved_client(data_dir: &Path, server: &str, node_name: &str) -> Result<client::Client, Error> {
     let directory = ClusterDirectory::of(data_dir);
-    let (ca_pem, info) = directory.load().ok_or(Error::TokenNeeded)?;
+    let (ca_pem, info) = directory.load()?.ok_or(Error::TokenNeeded)?;
     let leaf = directory.client_certificate(node_name).load()?.ok_or(Error::TokenNeeded)?;
 
     let cluster = ClusterClient::known(server, Some(directory.servers()), ca_pem)?;
@@ -83,7 +83,7 @@ impl JoinedNode {
     pub fn join<'a>(agent: &'a AgentConfig<'a>) -> BoxFuture<'a, Result<Self, Error>> {
         Box::pin(async move {
             let directory = ClusterDirectory::create(agent.data_dir)?;
-            let Some((ca_pem, saved)) = directory.load() else {
+            let Some((ca_pem, saved)) = directory.load()? else {
                 return Self::join_first(agent, &directory).await.inspect_err(|_| directory.remove());
             };
             let cluster = ClusterClient::known(agent.server, Some(directory.servers()), ca_pem)?;
@@ -113,7 +113,7 @@ impl JoinedNode {
         let Some(leaf) = admission.certificate.load()? else {
             // The first join was interrupted, or the node has another name now.
             let token = token.ok_or(Error::TokenNeeded)?;
-            let fits = admission.directory.history().fits(&token);
+            let fits = admission.directory.history()?.fits(&token);
             if !fits && !admission.cluster.current_authority().await.is_ok_and(|pem| token.trusts(&pem)) {
                 return Err(Error::Token(TokenProblem::NotThisMachine));
             }
@@ -247,7 +247,7 @@ impl JoinedNode {
 
 /// Fails if `--server` and the token are for another cluster than the one that has accepted this node.
 async fn check_token(server: &str, admission: &NodeAdmission, token: &JoinToken) -> Result<(), Error> {
-    if admission.directory.history().fits(token) {
+    if admission.directory.history()?.fits(token) {
         return Ok(());
     }
     if let Ok(Ok(_)) = timeout(SERVERS_TIMEOUT, ClusterClient::find(server, &token.to_string(), None)).await {

@@ -170,7 +170,8 @@ impl NodeCertificate {
     }
 }
 
-fn read(path: &Path) -> Result<Option<Vec<u8>>, Error> {
+/// `None` if the file is missing.
+pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),

@@ -81,11 +81,12 @@ impl JoinRedirection {
 /// Whether the agent `node` has keys that are of no use in the cluster with this token and timeline.
 pub fn needs_new_identity(data_dir: &Path, node: &str, token: &str, timeline: &ClusterTimeline) -> Result<bool, Error> {
     let directory = ClusterDirectory::of(data_dir);
-    let history = directory.history();
     let token = parse(token)?;
+    // Such files are set aside with the keys, so nothing is lost.
+    let Ok(history) = directory.history() else { return Ok(true) };
 
     let is_own = history.is_related_to(timeline) || token.ca_hash.is_some() && history.fits(&token);
-    Ok(directory.load().is_some() && (!is_own || directory.client_certificate(node).load().is_err()))
+    Ok(directory.has_joined() && (!is_own || directory.client_certificate(node).load().is_err()))
 }
 
 /// Moves the keys of a stopped agent away, with its copy of the old cluster's objects. Returns their new place.

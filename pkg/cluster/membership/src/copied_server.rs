@@ -29,11 +29,11 @@ impl CopyRefusal {
     }
 
     /// A reset gives the server another identity, and so ends the refusal.
-    pub fn find(data_dir: &Path) -> Option<Self> {
-        let text = std::fs::read_to_string(Self::path(data_dir)).ok()?;
-        let owner = owner(&data_dir.join("server/db")).ok()??;
-        let original = text.trim().strip_prefix(&format!("{:016x} ", owner.member))?.to_owned();
-        Some(Self { owner, original })
+    pub fn find(data_dir: &Path) -> Result<Option<Self>, StartError> {
+        let Some(text) = component_base::files::read_text(Self::path(data_dir))? else { return Ok(None) };
+        let Some(owner) = owner(&data_dir.join("server/db"))? else { return Ok(None) };
+        let original = text.trim().strip_prefix(&format!("{:016x} ", owner.member));
+        Ok(original.map(|original| Self { owner, original: original.to_owned() }))
     }
 }
 
@@ -48,7 +48,11 @@ mod tests {
         let member = raft::DataDirectory::open(&dir.path().join("server/db")).unwrap().node_id();
         for (refused, expected) in [(member, Some("192.0.2.1:2380")), (!member, None)] {
             CopyRefusal::save(dir.path(), refused, "192.0.2.1:2380").unwrap();
-            assert_eq!(CopyRefusal::find(dir.path()).map(|found| found.original).as_deref(), expected);
+            assert_eq!(CopyRefusal::find(dir.path()).unwrap().map(|found| found.original).as_deref(), expected);
         }
+
+        let file = CopyRefusal::path(dir.path());
+        std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).unwrap();
+        assert!(CopyRefusal::find(dir.path()).is_err(), "an unreadable refusal lets the copy start");
     }
 }

@@ -44,7 +44,7 @@ pub fn snapshot_settings(data_dir: &Path) -> Result<Option<SharedSettings>, Star
 }
 
 fn read_settings(file: &Path) -> Result<Option<SharedSettings>, StartError> {
-    let Ok(text) = std::fs::read(file) else { return Ok(None) };
+    let Some(text) = component_base::files::read(file)? else { return Ok(None) };
     apimachinery::json::from_slice(&text).map(Some).map_err(|cause| StartError::file(file, cause))
 }
 

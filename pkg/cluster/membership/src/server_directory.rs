@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use backup::mounted;
 use component_base::cleanup::remove_tree;
-use component_base::durable;
 use component_base::task::spawn_blocking;
+use component_base::{durable, files};
 use raft::offline::{owner, read};
 
 use crate::start_error::StartError;
@@ -59,8 +59,8 @@ impl ServerDirectory {
 
     /// Whether an interrupted join got so far that the cluster with this CA may know the server.
     pub(crate) fn is_known_to(&self, ca_pem: &str) -> Result<bool, StartError> {
-        let own = std::fs::read_to_string(self.0.join("tls/server-ca.crt"));
-        let same = own.is_ok_and(|own| own.trim() == ca_pem.trim());
+        let own = files::read_text(self.0.join("tls/server-ca.crt"))?;
+        let same = own.is_some_and(|own| own.trim() == ca_pem.trim());
         Ok(same && self.is_joining() && owner(&self.0.join("db"))?.is_some_and(|own| own.cluster.is_some()))
     }
 

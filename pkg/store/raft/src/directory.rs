@@ -193,7 +193,7 @@ impl DataDirectory {
 /// Refuses a directory without our marker, unless it is empty or holds only what an interrupted first start left.
 fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
     let io = |source| OpenError::io(path, source);
-    if path.join(MARKER).exists() {
+    if fs::exists(path.join(MARKER)).map_err(io)? {
         return Ok(());
     }
     let ours = [LOCK.to_owned(), format!("{MARKER}.new")];

@@ -51,7 +51,7 @@ impl VerifiedFile {
 /// them. The server must not be running.
 pub fn verify(path: &Path) -> Result<Vec<VerifiedFile>, OpenError> {
     let io = |source| OpenError::io(path, source);
-    if !path.join(MARKER).exists() {
+    if !fs::exists(path.join(MARKER)).map_err(io)? {
         return Err(OpenError::Foreign { path: path.to_owned(), found: format!("there is no {MARKER}") });
     }
     let _lock = take_lock(path)?;

@@ -75,7 +75,7 @@ fn ranges(context: &ClosingContext) -> anyhow::Result<(NetworkOptions, Vec<IpNet
             network.service_cidr = texts("service-cidr").parse().map_err(anyhow::Error::msg)?;
         }
         Role::Agent => {
-            let info = join::node::saved_info(&context.data_dir).context("the agent has not joined")?;
+            let info = join::node::saved_info(&context.data_dir)?.context("the agent has not joined")?;
             network.adopt(&info);
             routed.extend(info.routed_networks);
         }
