@@ -727,7 +727,7 @@ async fn unknown_members_of_json_patches_are_reported() {
     answer.expect(200);
 }
 
-/// Version 0.3.0 recorded an owner for each field of `matchResources`, which is atomic.
+/// An old object has an owner for each field of `matchResources`, which is atomic.
 #[tokio::test]
 async fn owners_inside_a_field_that_became_atomic_own_all_of_it() {
     let api = Api::start().await;
