@@ -153,7 +153,7 @@ pub(crate) fn note_other_servers(options: &ServerOptions, storage: &Storage, shu
     });
 }
 
-/// The URLs of the cluster's other servers, from the last run of this one. Earlier versions leave none.
+/// The URLs of the cluster's other servers, from the last run of this one.
 pub fn other_servers(data_dir: &Path) -> Option<Vec<String>> {
     Some(fs::read_to_string(data_dir.join(OTHER_SERVERS)).ok()?.lines().map(str::to_owned).collect())
 }

@@ -20,7 +20,7 @@ async fn a_quorum_replaces_a_leader_that_it_shuns_but_still_hears() {
     cluster.stop().await;
 }
 
-/// The others may be of an earlier version, or have a good link to the leader.
+/// The others may have a good link to the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_member_that_shuns_the_leader_gets_no_vote() {
     let cluster = Cluster::of(3).await;
