@@ -1,7 +1,7 @@
 //! Decides from measurements whether the node is under pressure, and whether a pod has to go. No I/O.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kubelet_base::settings::EvictionSettings;
 use kubelet_base::thresholds::{EvictionSignal, ResourceShortage, SignalObservation, shortages};
@@ -66,6 +66,8 @@ impl PressureHistory {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use kubelet_base::thresholds::{EvictionThresholds, PerSignal};
 
     use super::*;

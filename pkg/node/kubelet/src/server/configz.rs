@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::duration::format_go_duration;
+use kubelet_base::reservations::ReservedResources;
+use kubelet_base::thresholds::EvictionThresholds;
 use serde_json::{Value, json};
 
-use crate::config::{Config, EvictionThresholds, ReservedResources};
+use crate::config::Config;
 
 fn duration(time: Duration) -> String {
     format_go_duration(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))
