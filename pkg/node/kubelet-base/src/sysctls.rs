@@ -39,7 +39,7 @@ pub struct NotNamespaced(String);
 
 /// The name of a parameter, or its beginning and a star.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SysctlPattern(pub(crate) String);
+pub struct SysctlPattern(pub String);
 
 impl FromStr for SysctlPattern {
     type Err = NotNamespaced;
