@@ -57,7 +57,7 @@ pub fn plan_group(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSp
     };
 
     let node = choose_node(facts, &all, &filled.plan.node, &spec)?;
-    let plans = all.into_iter().map(|options| place(facts, options, &node)).collect::<Result<Vec<_>, _>>()?;
+    let plans = all.into_iter().map(|options| place(options, &node)).collect::<Result<Vec<_>, _>>()?;
     if !spec.alone {
         require_one_instant(facts, claims, &plans)?;
     }
@@ -100,7 +100,7 @@ fn choose_node(
     nodes::for_restore(facts, &claims, spec.node.as_deref(), given, old)
 }
 
-fn place(facts: &ClusterFacts, options: ClaimOptions<'_>, node: &str) -> Result<ClaimPlan, Refusal> {
+fn place(options: ClaimOptions<'_>, node: &str) -> Result<ClaimPlan, Refusal> {
     let ClaimOptions { key, mut plan, local } = options;
     let best = newest(local.iter().filter(|it| it.node == node));
     let standby = local.iter().find(|it| matches!(it.source, DataSource::Standby { .. }));
