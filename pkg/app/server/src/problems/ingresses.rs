@@ -57,7 +57,7 @@ pub async fn add_own(context: &ServerContext, is_alone: bool, findings: &mut Ser
     };
 
     // A network may admit only the proxies, so the other servers would prove nothing.
-    let has_proxies = !crate::ingress::trusted_proxies(options).is_empty();
+    let has_proxies = !crate::ingress::trusted_proxies(&options).is_empty();
     let mut closed = Vec::new();
     for (port, access) in ports.into_iter().zip(access) {
         match access {
