@@ -236,7 +236,17 @@ pub struct Refusal {
 }
 /// Nested message and enum types in `Refusal`.
 pub mod refusal {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Unspecified = 0,
@@ -455,10 +465,10 @@ pub mod peer_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -478,16 +488,22 @@ pub mod peer_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> PeerClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PeerClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PeerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -526,15 +542,25 @@ pub mod peer_client {
         pub async fn append(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::AppendRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::AppendReply>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::AppendReply>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Append");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Append",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Append"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Append"));
             self.inner.streaming(req, path, codec).await
         }
         /// A request for a vote, or the question whether one would be given.
@@ -545,9 +571,15 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Vote");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Vote",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Vote"));
             self.inner.unary(req, path, codec).await
@@ -560,26 +592,43 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/TransferLeadership");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/TransferLeadership",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "TransferLeadership"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "TransferLeadership"));
             self.inner.unary(req, path, codec).await
         }
         /// How much of a snapshot is here, to go on from there after a broken connection.
         pub async fn snapshot_progress(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotProgressRequest>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotProgressReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::SnapshotProgressReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/SnapshotProgress");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/SnapshotProgress",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "SnapshotProgress"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "SnapshotProgress"));
             self.inner.unary(req, path, codec).await
         }
         /// The state, in chunks. Answered when it is installed.
@@ -590,72 +639,120 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Snapshot");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Snapshot",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Snapshot"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Snapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
         /// Several independent writes for the leader, answered in their order.
         pub async fn propose_many(
             &mut self,
             request: impl tonic::IntoRequest<super::ProposeManyRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::ProposeReply>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ProposeReply>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/ProposeMany");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/ProposeMany",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeMany"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeMany"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// The same for one batch after another.
         pub async fn propose_batches(
             &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ProposeManyRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::ProposeReply>>, tonic::Status> {
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::ProposeManyRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ProposeReply>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/ProposeBatches");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/ProposeBatches",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeBatches"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeBatches"));
             self.inner.streaming(req, path, codec).await
         }
         /// The index that a read has to wait for, for one read after another.
         pub async fn read_indexes(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ReadIndexRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::ReadIndexReply>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ReadIndexReply>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/ReadIndexes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/ReadIndexes",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "ReadIndexes"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ReadIndexes"));
             self.inner.streaming(req, path, codec).await
         }
         /// The member's term, once for each request. By it a leader learns that it has no successor.
         pub async fn terms(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::TermRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::TermReply>>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::TermReply>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Terms");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Terms",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Terms"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Terms"));
             self.inner.streaming(req, path, codec).await
         }
         /// A change of members for the leader.
@@ -666,11 +763,18 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Change");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Change",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Change"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Change"));
             self.inner.unary(req, path, codec).await
         }
         /// A member's state in figures, to compare it with the asker's.
@@ -681,11 +785,18 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/State");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/State",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "State"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "State"));
             self.inner.unary(req, path, codec).await
         }
         /// The members as the leader sees them.
@@ -696,11 +807,18 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Members");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Members",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Members"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Members"));
             self.inner.unary(req, path, codec).await
         }
         /// A message for the program around the store, and its answer.
@@ -711,7 +829,11 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Ask");
             let mut req = request.into_request();
@@ -726,11 +848,18 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Locate");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Locate",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Locate"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Locate"));
             self.inner.unary(req, path, codec).await
         }
         /// Compares the timelines of two members, before any other call on a new connection or in a new term.
@@ -741,11 +870,18 @@ pub mod peer_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/coracle.peer.v1.Peer/Compare");
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Compare",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Compare"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "Compare"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -758,14 +894,16 @@ pub mod peer_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
     #[async_trait]
     pub trait Peer: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Append method.
-        type AppendStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::AppendReply, tonic::Status>>
+        type AppendStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::AppendReply, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Entries and heartbeats of a leader, several under way; answers come in the order of requests.
@@ -787,41 +925,61 @@ pub mod peer_server {
         async fn snapshot_progress(
             &self,
             request: tonic::Request<super::SnapshotProgressRequest>,
-        ) -> std::result::Result<tonic::Response<super::SnapshotProgressReply>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SnapshotProgressReply>,
+            tonic::Status,
+        >;
         /// The state, in chunks. Answered when it is installed.
         async fn snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotChunk>>,
         ) -> std::result::Result<tonic::Response<super::SnapshotReply>, tonic::Status>;
         /// Server streaming response type for the ProposeMany method.
-        type ProposeManyStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::ProposeReply, tonic::Status>>
+        type ProposeManyStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ProposeReply, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Several independent writes for the leader, answered in their order.
         async fn propose_many(
             &self,
             request: tonic::Request<super::ProposeManyRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ProposeManyStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::ProposeManyStream>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the ProposeBatches method.
-        type ProposeBatchesStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::ProposeReply, tonic::Status>>
+        type ProposeBatchesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ProposeReply, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// The same for one batch after another.
         async fn propose_batches(
             &self,
             request: tonic::Request<tonic::Streaming<super::ProposeManyRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ProposeBatchesStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::ProposeBatchesStream>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the ReadIndexes method.
-        type ReadIndexesStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::ReadIndexReply, tonic::Status>>
+        type ReadIndexesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ReadIndexReply, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// The index that a read has to wait for, for one read after another.
         async fn read_indexes(
             &self,
             request: tonic::Request<tonic::Streaming<super::ReadIndexRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ReadIndexesStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::ReadIndexesStream>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the Terms method.
-        type TermsStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::TermReply, tonic::Status>>
+        type TermsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::TermReply, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// The member's term, once for each request. By it a leader learns that it has no successor.
@@ -881,7 +1039,10 @@ pub mod peer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -925,7 +1086,10 @@ pub mod peer_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -933,16 +1097,24 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Append" => {
                     #[allow(non_camel_case_types)]
                     struct AppendSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::AppendRequest> for AppendSvc<T> {
+                    impl<T: Peer> tonic::server::StreamingService<super::AppendRequest>
+                    for AppendSvc<T> {
                         type Response = super::AppendReply;
                         type ResponseStream = T::AppendStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::AppendRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::AppendRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::append(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::append(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -955,8 +1127,14 @@ pub mod peer_server {
                         let method = AppendSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -965,12 +1143,21 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Vote" => {
                     #[allow(non_camel_case_types)]
                     struct VoteSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::VoteRequest> for VoteSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::VoteRequest>
+                    for VoteSvc<T> {
                         type Response = super::VoteReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::VoteRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VoteRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::vote(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::vote(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -983,8 +1170,14 @@ pub mod peer_server {
                         let method = VoteSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -993,12 +1186,21 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/TransferLeadership" => {
                     #[allow(non_camel_case_types)]
                     struct TransferLeadershipSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::TransferRequest> for TransferLeadershipSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::TransferRequest>
+                    for TransferLeadershipSvc<T> {
                         type Response = super::TransferReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::TransferRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TransferRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::transfer_leadership(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::transfer_leadership(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1011,8 +1213,14 @@ pub mod peer_server {
                         let method = TransferLeadershipSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1021,12 +1229,23 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/SnapshotProgress" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotProgressSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::SnapshotProgressRequest> for SnapshotProgressSvc<T> {
+                    impl<
+                        T: Peer,
+                    > tonic::server::UnaryService<super::SnapshotProgressRequest>
+                    for SnapshotProgressSvc<T> {
                         type Response = super::SnapshotProgressReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SnapshotProgressRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SnapshotProgressRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::snapshot_progress(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::snapshot_progress(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1039,8 +1258,14 @@ pub mod peer_server {
                         let method = SnapshotProgressSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1049,15 +1274,25 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Snapshot" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::ClientStreamingService<super::SnapshotChunk> for SnapshotSvc<T> {
+                    impl<
+                        T: Peer,
+                    > tonic::server::ClientStreamingService<super::SnapshotChunk>
+                    for SnapshotSvc<T> {
                         type Response = super::SnapshotReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::SnapshotChunk>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::SnapshotChunk>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::snapshot(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::snapshot(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1070,8 +1305,14 @@ pub mod peer_server {
                         let method = SnapshotSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.client_streaming(method, req).await;
                         Ok(res)
                     };
@@ -1080,13 +1321,24 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/ProposeMany" => {
                     #[allow(non_camel_case_types)]
                     struct ProposeManySvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::ServerStreamingService<super::ProposeManyRequest> for ProposeManySvc<T> {
+                    impl<
+                        T: Peer,
+                    > tonic::server::ServerStreamingService<super::ProposeManyRequest>
+                    for ProposeManySvc<T> {
                         type Response = super::ProposeReply;
                         type ResponseStream = T::ProposeManyStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ProposeManyRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProposeManyRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::propose_many(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::propose_many(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1099,8 +1351,14 @@ pub mod peer_server {
                         let method = ProposeManySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
@@ -1109,16 +1367,26 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/ProposeBatches" => {
                     #[allow(non_camel_case_types)]
                     struct ProposeBatchesSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::ProposeManyRequest> for ProposeBatchesSvc<T> {
+                    impl<
+                        T: Peer,
+                    > tonic::server::StreamingService<super::ProposeManyRequest>
+                    for ProposeBatchesSvc<T> {
                         type Response = super::ProposeReply;
                         type ResponseStream = T::ProposeBatchesStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ProposeManyRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ProposeManyRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::propose_batches(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::propose_batches(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1131,8 +1399,14 @@ pub mod peer_server {
                         let method = ProposeBatchesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -1141,16 +1415,26 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/ReadIndexes" => {
                     #[allow(non_camel_case_types)]
                     struct ReadIndexesSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::ReadIndexRequest> for ReadIndexesSvc<T> {
+                    impl<
+                        T: Peer,
+                    > tonic::server::StreamingService<super::ReadIndexRequest>
+                    for ReadIndexesSvc<T> {
                         type Response = super::ReadIndexReply;
                         type ResponseStream = T::ReadIndexesStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ReadIndexRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ReadIndexRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::read_indexes(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::read_indexes(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1163,8 +1447,14 @@ pub mod peer_server {
                         let method = ReadIndexesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -1173,16 +1463,22 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Terms" => {
                     #[allow(non_camel_case_types)]
                     struct TermsSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::TermRequest> for TermsSvc<T> {
+                    impl<T: Peer> tonic::server::StreamingService<super::TermRequest>
+                    for TermsSvc<T> {
                         type Response = super::TermReply;
                         type ResponseStream = T::TermsStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::TermRequest>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::terms(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::terms(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1195,8 +1491,14 @@ pub mod peer_server {
                         let method = TermsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
@@ -1205,12 +1507,21 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Change" => {
                     #[allow(non_camel_case_types)]
                     struct ChangeSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ChangeRequest> for ChangeSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::ChangeRequest>
+                    for ChangeSvc<T> {
                         type Response = super::ChangeReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ChangeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::change(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::change(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1223,8 +1534,14 @@ pub mod peer_server {
                         let method = ChangeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1233,12 +1550,21 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/State" => {
                     #[allow(non_camel_case_types)]
                     struct StateSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::StateRequest> for StateSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::StateRequest>
+                    for StateSvc<T> {
                         type Response = super::StateReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::StateRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StateRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::state(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::state(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1251,8 +1577,14 @@ pub mod peer_server {
                         let method = StateSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1261,12 +1593,21 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Members" => {
                     #[allow(non_camel_case_types)]
                     struct MembersSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::MembersRequest> for MembersSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::MembersRequest>
+                    for MembersSvc<T> {
                         type Response = super::MembersReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::MembersRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MembersRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::members(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::members(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1279,8 +1620,14 @@ pub mod peer_server {
                         let method = MembersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1289,12 +1636,21 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Ask" => {
                     #[allow(non_camel_case_types)]
                     struct AskSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::Message> for AskSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::Message>
+                    for AskSvc<T> {
                         type Response = super::Message;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::Message>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Message>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::ask(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::ask(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1307,8 +1663,14 @@ pub mod peer_server {
                         let method = AskSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1317,12 +1679,21 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Locate" => {
                     #[allow(non_camel_case_types)]
                     struct LocateSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::LocateRequest> for LocateSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::LocateRequest>
+                    for LocateSvc<T> {
                         type Response = super::LocateReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::LocateRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LocateRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::locate(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::locate(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1335,8 +1706,14 @@ pub mod peer_server {
                         let method = LocateSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1345,12 +1722,21 @@ pub mod peer_server {
                 "/coracle.peer.v1.Peer/Compare" => {
                     #[allow(non_camel_case_types)]
                     struct CompareSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::CompareRequest> for CompareSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::CompareRequest>
+                    for CompareSvc<T> {
                         type Response = super::CompareReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::CompareRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CompareRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::compare(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::compare(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1363,20 +1749,38 @@ pub mod peer_server {
                         let method = CompareSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
