@@ -150,18 +150,23 @@ fn append_line(path: &Path, line: &[u8]) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Returns nothing if there is no file: then no policy was known. An unreadable one is a problem in the status.
-pub fn read(path: &Path) -> SavedPolicies {
-    let Some(bytes) = files::or_problem(path, std::fs::read(path)) else { return SavedPolicies::default() };
-    let mut lines = bytes.split(|byte| *byte == b'\n').map(json::from_slice::<SavedPolicies>).peekable();
-    if let Some(Err(error)) = lines.peek() {
-        tracing::warn!(%error, path = %path.display(), "cannot read the saved network policies; waiting for a server");
-    }
+/// Empty if there is no file: then no policy was known. `None` if it is unreadable, which is a problem in the status.
+pub fn read(path: &Path) -> Option<SavedPolicies> {
+    let outcome = match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SavedPolicies::default()),
+        read => read.and_then(|bytes| Ok(parse(&bytes)?)),
+    };
+    files::or_problem(path, outcome)
+}
+
+fn parse(bytes: &[u8]) -> serde_json::Result<SavedPolicies> {
+    let mut lines = bytes.split(|byte| *byte == b'\n').map(json::from_slice::<SavedPolicies>);
+    let first = lines.next().transpose()?;
 
     let mut saved = SavedPolicies::default();
     let (mut policies, mut namespaces, mut pods) = Default::default();
     // A power cut can leave the last line incomplete.
-    for line in lines.map_while(Result::ok) {
+    for line in first.into_iter().chain(lines.map_while(Result::ok)) {
         apply(&mut policies, line.policies, &line.deleted.policies, |policy| ObjectKey::of(policy).to_string());
         apply(&mut namespaces, line.namespaces, &line.deleted.namespaces, |one| one.metadata.name.clone());
         apply(&mut pods, line.pods, &line.deleted.pods, |pod| pod.metadata.uid.clone());
@@ -170,7 +175,7 @@ pub fn read(path: &Path) -> SavedPolicies {
     saved.policies.extend(policies.into_values());
     saved.namespaces.extend(namespaces.into_values());
     saved.pods.extend(pods.into_values());
-    saved
+    Ok(saved)
 }
 
 fn apply<T>(all: &mut BTreeMap<String, T>, changed: Vec<T>, deleted: &[String], key: fn(&T) -> String) {
@@ -198,13 +203,26 @@ mod tests {
         };
         let [a, b, newer] = [object("a", 1), object("b", 1), object("b", 2)];
         std::fs::write(&path, format!(r#"{{"policies":[{a},{b}],"namespaces":[],"pods":[{a}]}}"#)).unwrap();
-        assert_eq!((read(&path).policies.len(), read(&path).pods.len()), (2, 1));
+        let first = read(&path).unwrap();
+        assert_eq!((first.policies.len(), first.pods.len()), (2, 1));
 
         let change = format!(r#"{{"policies":[{newer}],"deleted":{{"policies":["n/a"],"pods":["a"]}}}}"#);
         append_line(&path, change.as_bytes()).unwrap();
         append_line(&path, br#"{"deleted":{"policies":["n/b"]"#).unwrap();
-        let SavedPolicies { policies, pods, .. } = read(&path);
+        let SavedPolicies { policies, pods, .. } = read(&path).unwrap();
         let found = Vec::from_iter(policies.iter().map(|policy| (policy.name(), policy.resource_version())));
         assert_eq!((found, pods.len()), (vec![("b", "2")], 0));
+    }
+
+    #[test]
+    fn only_a_missing_file_means_no_policies() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        assert!(read(&path).unwrap().policies.is_empty());
+        assert!(read(directory.path()).is_none());
+        for damaged in ["", r#"{"policies":["#] {
+            std::fs::write(&path, damaged).unwrap();
+            assert!(read(&path).is_none(), "{damaged}");
+        }
     }
 }

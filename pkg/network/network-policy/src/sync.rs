@@ -62,6 +62,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             }
             () = tokio::time::sleep_until(due.unwrap_or(patience)), if due.is_some() => {
                 let knowledge = Knowledge {
+                    knows_policies: enforcer.has_saved || enforcer.has_policies,
                     has_lists: enforcer.has_policies && peers.as_ref().is_none_or(|peers| peers.is_known),
                     has_cluster_policies: cluster_policies.is_known(),
                     has_addresses: enforcer.state.has_local_addresses(),
@@ -104,6 +105,8 @@ struct Enforcer {
     cluster_policies: Vec<ClusterNetworkPolicy>,
     /// Whether the state has the complete list of NetworkPolicies, instead of the saved ones.
     has_policies: bool,
+    /// False if the file was unreadable.
+    has_saved: bool,
     /// Whether the kernel still has the rules of an earlier run.
     has_earlier_rules: bool,
     /// The pods in the table for the bridge, if the kernel has that.
@@ -119,8 +122,10 @@ struct Enforcer {
 impl Enforcer {
     fn new(config: &Config) -> Self {
         let mut state = EnforcerState::new(&config.families, &config.node_name, &config.dns);
+        let saved = saved::read(&config.file);
+        let has_saved = saved.is_some();
         let SavedPolicies { policies, cluster_policies, namespaces, pods, absent_controllers, .. } =
-            saved::read(&config.file);
+            saved.unwrap_or_default();
         state.set_absent_controllers(absent_controllers);
         policies.iter().for_each(|policy| set_policy(&mut state, policy));
         namespaces.into_iter().for_each(|one| state.set_namespace(&one.metadata.name.clone(), Some(Arc::new(one))));
@@ -139,6 +144,7 @@ impl Enforcer {
             announced: BTreeSet::new(),
             cluster_policies: Vec::new(),
             has_policies: false,
+            has_saved,
             has_earlier_rules: false,
             on_bridge: None,
             restored,

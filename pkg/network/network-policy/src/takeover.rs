@@ -4,6 +4,8 @@
 /// What the node knows, and what it needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Knowledge {
+    /// The policies have come from the file or from a server. Without them, the rules would allow everything.
+    pub knows_policies: bool,
     /// A server has listed the NetworkPolicies and their peers.
     pub has_lists: bool,
     /// The same for ClusterNetworkPolicies. A broken webhook can hold them back for ever.
@@ -21,7 +23,7 @@ impl Knowledge {
     pub fn suffices(self) -> bool {
         let can_wait = self.has_earlier_rules && !self.is_awaited;
         if self.is_late {
-            return self.has_lists || !can_wait;
+            return self.has_lists || (self.knows_policies && !can_wait);
         }
         self.has_lists && self.has_cluster_policies && (self.has_addresses || !can_wait)
     }
@@ -34,6 +36,7 @@ mod tests {
     #[test]
     fn earlier_rules_stay_until_better_ones_are_known_or_needed() {
         let restart = Knowledge {
+            knows_policies: true,
             has_lists: true,
             has_cluster_policies: true,
             has_addresses: true,
@@ -42,12 +45,14 @@ mod tests {
             is_late: false,
         };
         let alone = Knowledge { has_lists: false, has_cluster_policies: false, is_late: true, ..restart };
+        let blind = Knowledge { knows_policies: false, has_earlier_rules: false, is_awaited: true, ..alone };
         for (case, knowledge, expected) in [
             ("all is known", restart, true),
             ("no server answers", alone, false),
             ("a pod waits without a server", Knowledge { is_awaited: true, ..alone }, true),
             ("a server may still answer", Knowledge { is_awaited: true, is_late: false, ..alone }, false),
             ("a reboot without a server", Knowledge { has_earlier_rules: false, ..alone }, true),
+            ("the saved policies are unreadable too", blind, false),
             ("only cluster policies are missing", Knowledge { has_lists: true, ..alone }, true),
             ("an address may follow", Knowledge { has_addresses: false, ..restart }, false),
             ("a pod stays pending", Knowledge { has_addresses: false, is_late: true, ..restart }, true),
