@@ -110,12 +110,13 @@ impl NodeImageStore {
     }
 
     /// The images that no pod of the node needs, and that a registry can bring back.
-    pub async fn unused(&self, containerd: &ContainerdOptions) -> Result<Vec<v1::Image>, cri::Error> {
+    pub async fn unused(&self, containerd: &ContainerdOptions) -> Result<Vec<v1::Image>, Error> {
         // First, so that an image which arrives for a new pod is not listed without that pod.
         let mut images = self.runtime.list_images().await?;
         let pods = Checkpoint::pods_in(&self.root_dir.join(checkpoint::DIRECTORY));
         let used = NeededImages::in_use(&self.runtime, &pods).await?;
-        let kept = NeededImages::irreplaceable(imported(&self.root_dir), Some(containerd));
+        let imported = imported(&self.root_dir).map_err(super::io_error("finding the imported images"))?;
+        let kept = NeededImages::irreplaceable(imported, Some(containerd));
         images.retain(|image| !used.contains(image) && !kept.contains(image));
         Ok(images)
     }

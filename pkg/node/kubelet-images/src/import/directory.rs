@@ -140,7 +140,9 @@ async fn import_all(
             }
         }
     }
-    if known != read(&records)
+    // An unreadable record stays, because it may name the images of archives that are gone. A damaged one is replaced.
+    if files::read(&records).is_ok()
+        && read_whole(&records).ok().as_ref() != Some(&known)
         && let Ok(text) = serde_json::to_vec(&known)
         && let Ok(Err(error)) = spawn_blocking(move || durable::write_private(&records, &text)).await
     {
@@ -149,10 +151,16 @@ async fn import_all(
     known.into_iter().filter(|(path, _)| is_list(path)).flat_map(|(_, record)| record.names).collect()
 }
 
-/// The names of imported and listed images, which are never garbage collected.
-pub fn imported(root_dir: &Path) -> HashSet<String> {
-    let of_directory: BTreeMap<PathBuf, ImportRecord> = read(&root_dir.join(OF_DIRECTORY));
-    of_directory.into_values().flat_map(|record| record.names).chain(imported_by_command(root_dir)).collect()
+/// The names of imported and listed images, which are never garbage collected. Fails if a record is unreadable or damaged.
+pub fn imported(root_dir: &Path) -> io::Result<HashSet<String>> {
+    let of_directory: BTreeMap<PathBuf, ImportRecord> = read_whole(&root_dir.join(OF_DIRECTORY))?;
+    let of_commands: BTreeSet<String> = read_whole(&root_dir.join(OF_COMMANDS))?;
+    Ok(of_directory.into_values().flat_map(|record| record.names).chain(of_commands).collect())
+}
+
+fn read_whole<T: DeserializeOwned + Default>(file: &Path) -> io::Result<T> {
+    let parsed = fs::read(file).and_then(|text| Ok(json::from_slice::<T>(&text)?));
+    Ok(files::optional(file, parsed)?.unwrap_or_default())
 }
 
 pub(crate) fn imported_by_command(root_dir: &Path) -> BTreeSet<String> {
@@ -218,5 +226,18 @@ mod tests {
         }
         assert!(files(directory.path()).keys().eq(&known));
         assert_eq!(read_list(&known[3]).expect("read"), ["docker.io/library/redis:7", "reg.example/a:latest"]);
+    }
+
+    #[test]
+    fn a_record_that_cannot_be_read_does_not_pass_for_an_empty_one() {
+        for name in [OF_DIRECTORY, OF_COMMANDS] {
+            let root = tempfile::tempdir().expect("a directory");
+            let record = root.path().join(name);
+            assert!(imported(root.path()).expect("no records").is_empty());
+            fs::write(&record, "[\"docker.io/").expect("written");
+            assert!(imported(root.path()).expect_err("damaged").to_string().contains(name));
+            fs::remove_file(&record).and_then(|()| fs::create_dir(&record)).expect("replaced");
+            assert!(imported(root.path()).expect_err("unreadable").to_string().contains(name));
+        }
     }
 }

@@ -47,7 +47,13 @@ impl ImageGc {
             RuntimeChoice::Private(options) => Some(&**options),
             RuntimeChoice::Endpoint(_) => None,
         };
-        let kept = NeededImages::irreplaceable(imported(&kubelet.config.root_dir), private);
+        let kept = match imported(&kubelet.config.root_dir) {
+            Ok(imported) => NeededImages::irreplaceable(imported, private),
+            Err(error) => {
+                warn_once!((), error, "cannot tell which images were imported; removing no image");
+                return Ok(Vec::new());
+            }
+        };
         images.retain(|image| !used.contains(image) && !kept.contains(image));
         Ok(images)
     }
