@@ -237,4 +237,14 @@ mod tests {
         let missing = CredentialProviders::read(&config, directory.path()).err().expect("refused").to_string();
         assert!(missing.contains("no such program"), "{missing}");
     }
+
+    #[test]
+    fn a_list_that_may_be_empty_may_be_null() {
+        for empty in ["", "~", "null", "[]"] {
+            let text = format!("providers:\n- name: a\n  args: {empty}\n  env: {empty}\n");
+            let file: ProviderConfigFile = parse_settings(text.as_bytes()).expect("a good file");
+            let ProviderSettings { args, env, .. } = &file.providers[0];
+            assert!(args.as_ref().is_none_or(Vec::is_empty) && env.as_ref().is_none_or(Vec::is_empty), "{empty}");
+        }
+    }
 }
