@@ -11,7 +11,7 @@ use std::net::{IpAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use component_base::durable;
+use component_base::{durable, files};
 use config::{CommonOptions, NodeOptions, log_filter, names};
 use join::ClusterClient;
 
@@ -48,8 +48,10 @@ impl StartCheck {
         let passed = PassedCheck { warnings, file: common.data_dir.join(FILE), values: Values::new() };
         // Only root may look into the directory.
         let has_run = TRACES.iter().any(|trace| common.data_dir.join(trace).try_exists().unwrap_or(true));
-        let earlier = has_run.then(|| read_values(&passed.file));
-        let mut check = Self { occasion, earlier, errors: Vec::new(), passed };
+        let mut check = Self { occasion, earlier: None, errors: Vec::new(), passed };
+        if has_run {
+            check.earlier = Some(check.require(read_values(&check.passed.file)).unwrap_or_default());
+        }
 
         check.require(migrations::check(&common.data_dir).map_err(Into::into));
         check.require(can_create_in(&common.data_dir).with_context(|| in_flag("data-dir", &common.data_dir)));
@@ -165,7 +167,7 @@ impl PassedCheck {
 
     /// Call it when the data directory has become this machine's. A full disk must not stop the start.
     pub fn record(&self) {
-        if read_values(&self.file) != self.values
+        if !read_values(&self.file).is_ok_and(|saved| saved == self.values)
             && let Err(error) =
                 durable::write_private(&self.file, &serde_json::to_vec(&self.values).unwrap_or_default())
         {
@@ -174,8 +176,9 @@ impl PassedCheck {
     }
 }
 
-fn read_values(file: &Path) -> Values {
-    std::fs::read(file).ok().and_then(|bytes| apimachinery::json::from_slice(&bytes).ok()).unwrap_or_default()
+/// Damaged contents count as none, and the start replaces them.
+fn read_values(file: &Path) -> anyhow::Result<Values> {
+    Ok(files::read(file)?.and_then(|bytes| apimachinery::json::from_slice(&bytes).ok()).unwrap_or_default())
 }
 
 /// Whether a check has failed only because this user may not do what root can.
@@ -249,5 +252,15 @@ mod tests {
         ] {
             assert_eq!(start(machine.path(), level).ok(), warnings, "{level}");
         }
+    }
+
+    #[test]
+    fn unreadable_values_of_the_last_start_excuse_no_mistake() {
+        let machine = tempfile::tempdir().unwrap();
+        for directory in ["agent/kubelet", FILE] {
+            std::fs::create_dir_all(machine.path().join(directory)).unwrap();
+        }
+        let error = start(machine.path(), "warning").unwrap_err().to_string();
+        assert!(error.contains(FILE), "{error}");
     }
 }

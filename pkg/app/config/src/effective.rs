@@ -8,7 +8,7 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
 use cluster_settings::plan::OwnSettings;
-use cluster_settings::{LocalUnset, SavedSettings, SettingValue, SettingValues};
+use cluster_settings::{LocalUnset, SavedSettings, SettingValue, SettingValues, SettingsRecord};
 
 use crate::cluster_wide::RULES;
 use crate::config_sources::{self, Settings};
@@ -85,7 +85,7 @@ impl EffectiveSettings {
         }
 
         let own = OwnSettings::new(&saved.server, &now, Some(&saved), &RULES);
-        let record = LocalUnset::read(&data_dir).unwrap_or_default().applied_to(&saved.record, &saved.server, &RULES);
+        let record = self.without_unset(&data_dir, &saved.record, &saved.server);
         let values = own.start(&record, &RULES).wanted;
         for (key, rules) in RULES.rules.iter().filter(|(key, _)| values.get(*key) != own.files.get(*key)) {
             let Some(FlagValue { texts, .. }) = self.values.get_mut(key) else { continue };
@@ -99,6 +99,18 @@ impl EffectiveSettings {
                     texts.extend_from_slice(&value.texts);
                 }
                 None => {}
+            }
+        }
+    }
+
+    /// The record after a local `coracle settings unset`. If its note is unreadable, each key of the record is in doubt.
+    fn without_unset(&mut self, data_dir: &Path, record: &SettingsRecord, server: &str) -> SettingsRecord {
+        match LocalUnset::read(data_dir) {
+            Ok(unset) => unset.applied_to(record, server, &RULES),
+            Err(error) => {
+                let keys = Vec::from_iter(record.values(&RULES).into_keys());
+                self.problems.push(format!("{error}, so the values of {keys:?} are unknown"));
+                record.clone()
             }
         }
     }
@@ -251,5 +263,20 @@ mod tests {
             values.iter().filter(|(_, value)| value.is_secret).map(|(key, _)| key.as_str()).collect();
         let sounds_secret = |key: &&str| ["token", "-key", "password"].iter().any(|end| key.ends_with(end));
         assert_eq!(secrets, values.keys().map(String::as_str).filter(sounds_secret).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn an_unreadable_note_of_unset_puts_only_the_values_of_the_cluster_in_doubt() {
+        let data = tempfile::tempdir().expect("a directory");
+        let values = [("vip".to_owned(), Some(SettingValue::new(vec!["192.0.2.1".to_owned()])))].into();
+        let mut record = SettingsRecord::default();
+        record.change(&cluster_settings::SettingsChange { values }, &["a".to_owned()]);
+        let mut settings = effective("server", &[], &[]).expect("the defaults");
+        settings.without_unset(data.path(), &record, "a");
+        assert!(settings.get("vip").is_ok());
+
+        std::fs::create_dir_all(data.path().join("server/cluster-settings-unset")).expect("created");
+        settings.without_unset(data.path(), &record, "a");
+        assert!(settings.get("vip").is_err() && settings.get("data-dir").is_ok());
     }
 }

@@ -2,6 +2,7 @@
 //! A server that has its cluster announces it there.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use cluster_settings::SavedSettings;
@@ -31,17 +32,21 @@ pub async fn announce(options: &ServerOptions, heartbeats: &Shutdown) {
     }
 
     let flags = &options.virtual_addresses;
-    let saved = saved_vip(options).filter(|saved| flags.vip != Some(*saved));
+    // The start goes on, since only a server that runs can defend its address.
+    let saved = saved_vip(data_dir, options.encryption.secrets_encryption_key_file.as_deref()).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot announce the cluster at its saved virtual IP; start no new server until this one is ready");
+        None
+    });
+    let saved = saved.filter(|saved| flags.vip != Some(*saved));
     for vip in flags.vip.into_iter().chain(saved) {
         virtual_ip::announce_cluster(vip, flags.vip_interface.clone(), heartbeats.clone()).await;
     }
 }
 
 /// The cluster's setting at the last run, which this server's own files need not have.
-fn saved_vip(options: &ServerOptions) -> Option<IpAddr> {
-    let key_file = options.encryption.secrets_encryption_key_file.as_deref();
-    let saved = SavedSettings::read(&options.common.data_dir, key_file).ok()??;
-    saved.record.values(&RULES).get("vip")?.texts.first()?.parse().ok()
+fn saved_vip(data_dir: &Path, key_file: Option<&Path>) -> anyhow::Result<Option<IpAddr>> {
+    let saved = SavedSettings::read(data_dir, key_file)?;
+    Ok(saved.and_then(|saved| saved.record.values(&RULES).get("vip")?.texts.first()?.parse().ok()))
 }
 
 /// After this server's unused cluster has given way, makes this start a join of the other one. Like a wait for a quorum, the
@@ -163,4 +168,17 @@ fn is_own(url: &str, port: u16, vip: IpAddr) -> bool {
         socket.is_ok_and(|socket| socket.connect(address).is_ok())
     };
     found.into_iter().flatten().any(|address| address.port() == port && address.ip() != vip && is_local(address))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_settings_do_not_pass_for_those_without_a_virtual_ip() {
+        let data = tempfile::tempdir().unwrap();
+        assert_eq!(saved_vip(data.path(), None).unwrap(), None);
+        std::fs::create_dir_all(data.path().join("server/cluster-settings")).unwrap();
+        assert!(saved_vip(data.path(), None).unwrap_err().to_string().contains("cluster-settings"));
+    }
 }

@@ -3,9 +3,11 @@
 //! An address says little about who answers there: a reinstalled server may have founded an empty cluster with the same
 //! token. A server that joined it would take the applications out of service.
 
+use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 
+use component_base::files;
 use join::protocol::ClusterTimeline;
 use pki::JoinToken;
 use raft::offline::StoreOwner;
@@ -54,19 +56,19 @@ pub fn are_related(own: &StoreOwner, other: &ClusterTimeline) -> bool {
 
 /// Whether the cluster at `url` cannot be mistaken for that of the data directory: it has another token, and it is on none
 /// of the machines of `peers`, which are the addresses of the other servers.
-pub fn is_distinct(data_dir: &Path, peers: &[String], url: &str, token: &str) -> bool {
-    has_own_secret(data_dir, token) == Some(false) && !is_on_peer(peers, url)
+pub fn is_distinct(data_dir: &Path, peers: &[String], url: &str, token: &str) -> io::Result<bool> {
+    Ok(has_own_secret(data_dir, token)? == Some(false) && !is_on_peer(peers, url))
 }
 
 /// Whether an unrelated cluster at `url` has the token of the data directory, and is on the machine of one of its `peers`.
-pub fn is_of_reinstalled_peer(data_dir: &Path, peers: &[String], url: &str, token: &str) -> bool {
-    has_own_secret(data_dir, token) == Some(true) && is_on_peer(peers, url)
+pub fn is_of_reinstalled_peer(data_dir: &Path, peers: &[String], url: &str, token: &str) -> io::Result<bool> {
+    Ok(has_own_secret(data_dir, token)? == Some(true) && is_on_peer(peers, url))
 }
 
-/// `None` if a token cannot be read.
-fn has_own_secret(data_dir: &Path, token: &str) -> Option<bool> {
-    let own = std::fs::read_to_string(data_dir.join("server/token")).ok()?;
-    Some(JoinToken::parse(&own).ok()?.secret == JoinToken::parse(token).ok()?.secret)
+/// `None` if a token is missing or malformed.
+fn has_own_secret(data_dir: &Path, token: &str) -> io::Result<Option<bool>> {
+    let own = files::read_text(data_dir.join("server/token"))?;
+    Ok(own.and_then(|own| Some(JoinToken::parse(&own).ok()?.secret == JoinToken::parse(token).ok()?.secret)))
 }
 
 fn is_on_peer(peers: &[String], url: &str) -> bool {
@@ -114,22 +116,33 @@ mod tests {
     fn a_cluster_with_the_same_token_or_on_the_machine_of_a_peer_is_not_distinct() {
         let dir = tempfile::tempdir().unwrap();
         let peers = ["192.0.2.1:2380".to_owned()];
-        assert!(!is_distinct(dir.path(), &peers, "https://192.0.2.9:6443", "other"), "the own token is unknown");
+        assert!(
+            !is_distinct(dir.path(), &peers, "https://192.0.2.9:6443", "other").unwrap(),
+            "the own token is unknown"
+        );
 
         std::fs::create_dir(dir.path().join("server")).unwrap();
         std::fs::write(dir.path().join("server/token"), format!("K10{}::server:own\n", "a".repeat(64))).unwrap();
-        assert!(is_distinct(dir.path(), &peers, "https://192.0.2.9:6443", "other"));
-        assert!(!is_distinct(
-            dir.path(),
-            &peers,
-            "https://192.0.2.9:6443",
-            &format!("K10{}::server:own", "b".repeat(64))
-        ));
-        assert!(!is_distinct(dir.path(), &peers, "https://192.0.2.1:6443", "other"));
+        assert!(is_distinct(dir.path(), &peers, "https://192.0.2.9:6443", "other").unwrap());
+        assert!(
+            !is_distinct(dir.path(), &peers, "https://192.0.2.9:6443", &format!("K10{}::server:own", "b".repeat(64)))
+                .unwrap()
+        );
+        assert!(!is_distinct(dir.path(), &peers, "https://192.0.2.1:6443", "other").unwrap());
 
         for (host, token, expected) in [(1, "own", true), (1, "other", false), (9, "own", false)] {
             let url = format!("https://192.0.2.{host}:6443");
-            assert_eq!(is_of_reinstalled_peer(dir.path(), &peers, &url, token), expected, "{url} {token}");
+            assert_eq!(is_of_reinstalled_peer(dir.path(), &peers, &url, token).unwrap(), expected, "{url} {token}");
+        }
+    }
+
+    #[test]
+    fn an_unreadable_token_gives_no_verdict() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("server/token")).unwrap();
+        for verdict in [is_distinct, is_of_reinstalled_peer] {
+            let error = verdict(dir.path(), &[], "https://192.0.2.1:6443", "own").unwrap_err();
+            assert!(error.to_string().contains("server/token"), "{error}");
         }
     }
 }

@@ -125,7 +125,7 @@ pub async fn check_timeline(
         has_applications: contents.as_ref().is_none_or(|contents| contents.has_applications),
         destination: &cluster,
         destination_has_applications: has_applications,
-        is_chosen: resync && names_cluster && departure::is_distinct(data_dir, peers, url, token),
+        is_chosen: resync && names_cluster && departure::is_distinct(data_dir, peers, url, token)?,
     };
     let is_unused = contents.is_some_and(|contents| contents.is_unused);
     let aside = match plan_start(departure, StartRequest { resync, names_cluster, is_unused }) {

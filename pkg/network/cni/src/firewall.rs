@@ -82,7 +82,7 @@ impl Firewalls {
     fn of_family(pods: IpNet, services: Option<IpNet>, data_dir: &Path) -> io::Result<Self> {
         let mut for_programs = input_filters(pods.family())?;
         for filter in &mut for_programs {
-            firewalld::leave_out_own_rules(filter, pods, &data_dir.join(NOTE));
+            firewalld::leave_out_own_rules(filter, pods, &data_dir.join(NOTE))?;
         }
         let after_routing = for_programs.iter().filter(|filter| !filter.is_before_routing);
         let for_pods = after_routing.filter_map(InputFilter::for_pods).collect();
@@ -209,12 +209,12 @@ impl LegacyRules {
 }
 
 /// Removes what [`open_iptables`] and [`open_firewalld`] have added.
-pub fn forget_pods(data_dir: &Path) {
+pub fn forget_pods(data_dir: &Path) -> io::Result<()> {
     let tables = nftables::foreign_tables().unwrap_or_default();
     for family in [Family::V4, Family::V6] {
         for filter in IptablesFilter::read_all(family, &tables).unwrap_or_default() {
             filter.delete_own_rules();
         }
     }
-    firewalld::distrust(&data_dir.join(NOTE));
+    firewalld::distrust(&data_dir.join(NOTE))
 }

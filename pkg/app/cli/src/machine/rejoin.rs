@@ -210,11 +210,11 @@ impl Rejoin {
         let mut is_reinstalled_peer = false;
         if is_stranger && let Some(contents) = store_contents(&self.data_dir).await {
             is_reinstalled_peer = contents.has_applications
-                && departure::is_of_reinstalled_peer(&self.data_dir, &contents.peers, &self.url, &self.token)
+                && departure::is_of_reinstalled_peer(&self.data_dir, &contents.peers, &self.url, &self.token)?
                 && is_ready_here(&self.data_dir).await;
             departure.has_applications = contents.has_applications;
             departure.is_chosen =
-                self.is_token_given && departure::is_distinct(&self.data_dir, &contents.peers, &self.url, &self.token);
+                self.is_token_given && departure::is_distinct(&self.data_dir, &contents.peers, &self.url, &self.token)?;
         }
         let Some(error) = departure.check().err().or(is_reinstalled_peer.then_some(DepartureError::ReinstalledPeer))
         else {

@@ -39,8 +39,9 @@ pub fn remove(directories: &NodeDirectories) -> anyhow::Result<()> {
             tell(&format!("cannot delete the table {family} {table} of nftables"));
         }
     }
-    cni::firewall::forget_pods(&cni_dir);
-    sysctls::put_back_forwarding(&directories.run, has_other_bridge?)
+    let forgotten = cni::firewall::forget_pods(&cni_dir);
+    sysctls::put_back_forwarding(&directories.run, has_other_bridge?)?;
+    Ok(forgotten?)
 }
 
 /// Family and name, from the output of `nft list tables`.

@@ -73,7 +73,12 @@ impl StartSettings {
 
         let files = SavedSettings::files_directory(&data_dir);
         let options = match settings.merge(&files).await {
-            Err(error) if settings.has_joined => settings.merge_newer(&files).await.ok_or(error)?,
+            Err(error) if settings.has_joined => {
+                let newer = newer::ask_others(&settings.flags, settings.revision).await;
+                let newer =
+                    newer.with_context(|| format!("{error:#}; no other server can be asked for newer settings"))?;
+                settings.merge_newer(newer, &files).await.ok_or(error)?
+            }
             outcome => outcome?,
         };
         Ok((settings, options))
@@ -87,8 +92,8 @@ impl StartSettings {
     }
 
     /// The cluster may have dropped the value that keeps this server down.
-    async fn merge_newer(&mut self, files: &Path) -> Option<ServerOptions> {
-        self.record = newer::ask_others(&self.flags, self.revision).await?;
+    async fn merge_newer(&mut self, newer: Option<SettingsRecord>, files: &Path) -> Option<ServerOptions> {
+        self.record = newer?;
         let options = self.merge(files).await.ok()?;
         tracing::info!("the settings of the last run fail; starting with newer ones from another server");
         Some(options)

@@ -1,7 +1,9 @@
 //! firewalld, which rejects traffic that no zone allows.
 
 use std::path::Path;
+use std::{fs, io};
 
+use component_base::files;
 use component_base::programs::answer;
 use families::PerFamily;
 use ipnet::IpNet;
@@ -26,8 +28,8 @@ pub fn trust(cluster: &PerFamily<IpNet>, note: &Path) -> bool {
             match ask("add") {
                 Some(_) => {
                     tracing::info!(cluster = %range, ?lasting, "added the pod range to firewalld's zone trusted");
-                    let _ = note.parent().map(std::fs::create_dir_all);
-                    let _ = std::fs::write(note, cluster.to_string().replace(',', "\n"));
+                    let _ = note.parent().map(fs::create_dir_all);
+                    let _ = fs::write(note, cluster.to_string().replace(',', "\n"));
                 }
                 None => tracing::warn!(
                     "firewalld blocks pod traffic; allow it with: \
@@ -40,21 +42,35 @@ pub fn trust(cluster: &PerFamily<IpNet>, note: &Path) -> bool {
 }
 
 /// Takes the rules out that [`trust`] has caused, so that the rest is the administrator's will.
-pub fn leave_out_own_rules(filter: &mut InputFilter, pods: IpNet, note: &Path) {
-    if filter.owner == Owner::Firewalld && note.exists() {
+pub fn leave_out_own_rules(filter: &mut InputFilter, pods: IpNet, note: &Path) -> io::Result<()> {
+    if filter.owner == Owner::Firewalld && files::optional(note, fs::metadata(note))?.is_some() {
         let for_all_pods = [Condition::Is(Values::Sources(vec![pods.trunc()]))];
         let choices_of_zones = filter.chains.iter_mut().filter(|(name, _)| name.starts_with("filter_INPUT"));
         choices_of_zones.for_each(|(_, rules)| rules.retain(|rule| rule.conditions != for_all_pods));
     }
+    Ok(())
 }
 
 /// Undoes [`trust`], also while firewalld is stopped.
-pub fn distrust(note: &Path) {
-    for range in std::fs::read_to_string(note).unwrap_or_default().split_whitespace() {
+pub fn distrust(note: &Path) -> io::Result<()> {
+    for range in files::read_text(note)?.unwrap_or_default().split_whitespace() {
         let removal = ["--quiet", "--zone=trusted", &format!("--remove-source={range}")];
         answer("firewall-cmd", &removal);
         if answer("firewall-cmd", &[&["--permanent"], &removal[..]].concat()).is_none() {
             answer("firewall-offline-cmd", &removal);
         }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_note_leaves_nothing_to_undo() {
+        let directory = tempfile::tempdir().unwrap();
+        distrust(&directory.path().join("note")).unwrap();
+        assert_eq!(distrust(directory.path()).unwrap_err().kind(), io::ErrorKind::IsADirectory);
     }
 }
