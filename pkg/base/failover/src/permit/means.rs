@@ -26,6 +26,9 @@ pub enum PermitRefusal {
     #[error("permits need {VOTERS_MIN} voting servers, and the cluster has {0}; add servers")]
     FewVoters(usize),
     #[error("its node has not confirmed the permit; if the node runs, upgrade Coracle there or read its log")]
+    // A Node may still have that refusal of 0.6.0. A migration can come too late: a kubelet that cannot read its record
+    // replaces it, also a revoked one.
+    #[serde(alias = "OldServer")]
     NoAnswer,
     #[error("its node is disarmed; remove the annotation {DISARM} from the Node")]
     Disarmed,

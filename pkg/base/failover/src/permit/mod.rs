@@ -93,6 +93,18 @@ mod tests {
     use crate::choice::ANNOTATION;
 
     #[test]
+    fn a_refusal_of_the_last_release_hides_neither_a_revocation_nor_a_permit() {
+        let record = json!({"id": "a", "boot": "first", "seconds": 60, "state": {"Revoked": "b"},
+            "pods": {"covered": "Network"}, "refused": {"refused": "OldServer"}});
+        let node: Node = from_value(json!({"metadata": {"annotations": {RECORD: record.to_string()}}})).unwrap();
+
+        let record = PermitRecord::of(&node.metadata).unwrap();
+        assert_eq!(record.state, PermitState::Revoked("b".into()));
+        assert_eq!(record.entry("covered"), Some(Ok(FencingMethod::Network)));
+        assert_eq!(record.entry("refused"), Some(Err(PermitRefusal::NoAnswer)));
+    }
+
+    #[test]
     fn only_a_record_of_this_boot_covers_a_pod() {
         let record = json!({"id": "a", "boot": "first", "seconds": 60, "state": "Granted",
             "pods": {"covered": "Network"}, "refused": {"refused": "Disarmed"}});
