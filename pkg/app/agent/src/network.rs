@@ -54,6 +54,8 @@ pub fn start_pods(
     let fault = conditions.follow_fault(failover::node_faults::POD_NETWORK_UNAVAILABLE);
     let closed_ports = conditions.follow_fault(failover::node_faults::PUBLISHED_PORTS_CLOSED);
     if node.has_other_plugin() {
+        cni::replace_loopback_link(&cni.bin);
+        cni::replace_loopback_link(&agent_dir.join("cni/bin"));
         let removal = overlay::remove(agent_dir, node.network.cluster_cidr);
         shutdown.spawn(async {
             let remove_all = async {

@@ -32,7 +32,10 @@ pub fn check_pod_network(options: &NodeOptions, network: &config::NetworkOptions
 }
 
 fn existing_runtime(options: &NodeOptions, endpoint: &str) -> anyhow::Result<RuntimeChoice> {
-    let given = options.containerd.given();
+    let mut given = options.containerd.given();
+    if migrations::is_only_preferred(options.containerd.default_runtime.as_deref()) {
+        given.retain(|flag| *flag != "--default-runtime");
+    }
     if !given.is_empty() {
         bail!(
             "{}: only for the private containerd; with --container-runtime-endpoint, configure that runtime",
@@ -56,7 +59,7 @@ pub fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result
         registries: flags.registries()?,
         drop_in_dir: Some(flags.drop_in_dir()?),
         runtimes: kubelet::containerd::runtimes::installed(),
-        default_runtime: flags.default_runtime.clone(),
+        default_runtime: default_runtime(flags),
         snapshotter: flags.snapshotter.clone(),
         pause_image: flags.pause_image.clone(),
         selinux: flags.selinux,
@@ -69,4 +72,13 @@ pub fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result
 
     private.check()?;
     Ok(private)
+}
+
+fn default_runtime(flags: &config::images::ContainerdOptions) -> Option<String> {
+    let runtime = flags.default_runtime.as_deref()?;
+    if migrations::is_only_preferred(Some(runtime)) && !component_base::programs::is_installed(runtime) {
+        tracing::warn!("CORACLE_DEFAULT_RUNTIME names {runtime}, which is not installed; using runc");
+        return None;
+    }
+    Some(runtime.to_owned())
 }

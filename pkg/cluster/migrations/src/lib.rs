@@ -8,8 +8,11 @@
 mod address_flags;
 mod directory;
 mod disabled_parts;
+mod dns_service;
 mod error;
+mod idle_autoscalers;
 mod k3s_directory;
+mod preferred_crun;
 mod store;
 mod volume_requests;
 
@@ -17,4 +20,5 @@ pub use address_flags::InertAddressFlags;
 pub use directory::{NO_RESERVED_MEMORY, VERSION_FILE, check, initialize, upgrade};
 pub use error::DirectoryError;
 pub use k3s_directory::K3S_FILES;
+pub use preferred_crun::is_only_preferred;
 pub use store::upgrade_store;

@@ -12,9 +12,11 @@ use storage::{
     ListOptions, NewObject, SelectorAttributes, Storage, StorageError, StoredObject, UpdateChange, UpdateError,
 };
 
-use crate::{disabled_parts, volume_requests};
+use crate::{disabled_parts, dns_service, idle_autoscalers, volume_requests};
 
 const VOLUMES: &str = "/registry/core/persistentvolumes/";
+/// The fields that selectors can read, of all kinds that a step changes.
+const FIELDS: [&str; 4] = ["metadata.name", "metadata.namespace", "spec.clusterIP", "spec.type"];
 
 /// A server calls it at each start, when it has a quorum, and before it follows the settings or starts its controllers.
 pub fn upgrade_store(storage: &Storage) -> BoxFuture<'_, Result<(), StorageError>> {
@@ -33,6 +35,18 @@ fn next_change(storage: &Storage) -> Result<Option<(StoredObject, Value)>, Stora
         && let Some(changed) = disabled_parts::make_setting(settings.decode())
     {
         return Ok(Some((settings, changed)));
+    }
+
+    if let Some(service) = storage.get(dns_service::KEY)
+        && let Some(changed) = dns_service::retarget(service.decode())
+    {
+        return Ok(Some((service, changed)));
+    }
+
+    for autoscaler in storage.list(idle_autoscalers::PREFIX, &ListOptions::default())?.items {
+        if let Some(changed) = idle_autoscalers::mark(autoscaler.decode()) {
+            return Ok(Some((autoscaler, changed)));
+        }
     }
 
     let stored = storage.list(VOLUMES, &ListOptions::default())?.items;
@@ -61,7 +75,7 @@ fn attributes_of(seen: &StoredObject, object: &Value) -> SelectorAttributes {
     let before = seen.attributes();
     let labels =
         object.labels().into_iter().flatten().filter_map(|(key, _)| Some((key.into(), before.label(key)?.into())));
-    let fields = ["metadata.name"].into_iter().filter_map(|path| Some((path.into(), before.field(path)?.into())));
+    let fields = FIELDS.into_iter().filter_map(|path| Some((path.into(), before.field(path)?.into())));
     SelectorAttributes { labels: labels.collect(), fields: fields.collect() }
 }
 
@@ -71,6 +85,26 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test]
+    async fn selectors_still_find_a_migrated_service() {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = Storage::open(storage::Config::new(directory.path().join("db"))).await.unwrap();
+        let (label, manager) = ("app.kubernetes.io/managed-by", "coracle");
+        let old = json!({"metadata": {"labels": {label: manager}}, "spec": {"ports": [{"targetPort": 10053}]}});
+        let attributes = SelectorAttributes {
+            labels: [(label.into(), manager.into())].into(),
+            fields: [("metadata.name".into(), "kube-dns".into()), ("spec.clusterIP".into(), "10.43.0.10".into())]
+                .into(),
+        };
+        let seen = storage.create(dns_service::KEY, NewObject::encode(&old, attributes)).await.unwrap();
+
+        upgrade_store(&storage).await.unwrap();
+        let migrated = storage.get(dns_service::KEY).unwrap();
+        assert_eq!(migrated.decode()["spec"]["ports"][0]["targetPort"], 53);
+        assert_eq!(migrated.attributes(), seen.attributes());
+        storage.shutdown().await;
+    }
 
     #[tokio::test]
     async fn an_old_object_is_written_once_and_never_over_a_newer_one() {

@@ -22,15 +22,25 @@ const SCRIPT: &str = "#!/bin/sh\nexec \"${0%/*}/coracle-cni\"\n";
 pub fn install_plugins(bin_dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let [plugin, loopback] = [PLUGIN, LOOPBACK].map(|name| bin_dir.join(name));
     fs::create_dir_all(bin_dir).map_err(Error::io(format!("creating {}", bin_dir.display())))?;
-    let is_link = has_loopback_link(bin_dir);
+    replace_loopback_link(bin_dir);
     install_link(&running_program()?, &plugin)?;
-    if is_link || !loopback.exists() {
+    if !loopback.exists() {
         install_loopback(bin_dir)?;
     }
 
     let is_script = fs::metadata(&loopback).is_ok_and(|file| file.len() == SCRIPT.len() as u64)
         && fs::read(&loopback).is_ok_and(|text| text == SCRIPT.as_bytes());
     Ok(if is_script || has_loopback_link(bin_dir) { vec![plugin, loopback] } else { vec![plugin] })
+}
+
+/// A node needs this under another network plugin too. On a full disk, it goes on with the link. This is no numbered
+/// migration, because only the running container runtime knows the directory.
+pub fn replace_loopback_link(bin_dir: &Path) {
+    if has_loopback_link(bin_dir)
+        && let Err(error) = install_loopback(bin_dir)
+    {
+        tracing::warn!(%error, "the plugin loopback stays a link to Coracle's program; do not copy a file onto it");
+    }
 }
 
 fn has_loopback_link(bin_dir: &Path) -> bool {
@@ -77,6 +87,23 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn under_another_plugin_only_a_link_to_the_program_is_replaced() {
+        for (target, stays) in [("program", false), ("standard", true)] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = |name: &str| directory.path().join(name);
+            fs::write(path("program"), "coracle").unwrap();
+            fs::write(path("standard"), "other").unwrap();
+            symlink("program", path(PLUGIN)).unwrap();
+            symlink(target, path(LOOPBACK)).unwrap();
+
+            replace_loopback_link(directory.path());
+            assert_eq!(path(LOOPBACK).is_symlink(), stays);
+            fs::write(path(LOOPBACK), "copied").unwrap();
+            assert_eq!(fs::read_to_string(path("program")).unwrap(), "coracle");
+        }
+    }
 
     #[test]
     fn a_copied_loopback_plugin_spares_the_program_and_stays() {

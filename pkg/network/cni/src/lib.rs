@@ -44,7 +44,7 @@ pub use host::{
     CONFLIST, NodeNetworkOptions, configure, configure_for_trial, has_other_plugins, repair_bridge, restore_files,
     set_sysctls,
 };
-pub use install::PLUGIN;
+pub use install::{PLUGIN, replace_loopback_link};
 pub use ruleset::watched_rules;
 pub use sysctl::{put_back_route_localnet, undo_list};
 

@@ -67,14 +67,8 @@ impl AutoscalerReport {
 
     /// Whether the autoscaler itself took the last replica away. If a person did, the workload is meant to stay off.
     pub fn has_scaled_to_zero(&self) -> bool {
-        let find = |kind: &str| self.status.conditions.iter().flatten().find(|condition| condition.type_ == kind);
-        if let Some(condition) = find(SCALED_TO_ZERO) {
-            return condition.status == "True";
-        }
-
-        // Coracle 0.3 did not write that condition.
-        let is_disabled = find(ACTIVE).is_some_and(|condition| condition.reason.as_deref() == Some("ScalingDisabled"));
-        self.status.last_scale_time.is_some() && self.status.desired_replicas == 0 && !is_disabled
+        let mut conditions = self.status.conditions.iter().flatten();
+        conditions.any(|condition| condition.type_ == SCALED_TO_ZERO && condition.status == "True")
     }
 
     pub fn is_disabled(&mut self) {

@@ -189,9 +189,6 @@ fn only_its_own_zero_lets_an_autoscaler_go_on() {
         report.rescaled(replicas, "", Ok(()));
         assert_eq!(report.has_scaled_to_zero(), replicas == 0);
     }
-
-    report.status.conditions = None;
-    assert!(report.has_scaled_to_zero(), "the status of an earlier release");
 }
 
 #[test]

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::compression::ENDINGS;
-use super::{Error, add_archive, read_archive};
+use super::{Error, add_archive, add_other_names, read_archive};
 
 const OF_DIRECTORY: &str = "imported-images.json";
 /// Another file, because another process writes it.
@@ -51,6 +51,9 @@ pub async fn follow(
     mut listed: impl FnMut(BTreeSet<String>),
 ) {
     let watcher = fs::create_dir_all(directory).and_then(|()| PathWatcher::new([directory]));
+    if let Err(error) = complete_names(containerd, images, root_dir).await {
+        tracing::warn!(%error, "cannot name the imported images by their digests");
+    }
     loop {
         listed(import_all(containerd, images, files(directory), root_dir).await);
         let changed = match &watcher {
@@ -211,6 +214,16 @@ async fn are_present(containerd: &Containerd, names: &[String]) -> Result<bool, 
         }
     }
     Ok(true)
+}
+
+/// Adds the names that an import lacks, whose archive may be gone. This is no numbered migration, because it needs containerd.
+async fn complete_names(containerd: &Containerd, images: &dyn ImageService, root_dir: &Path) -> Result<(), Error> {
+    for name in imported(root_dir).map_err(super::io_error("listing the imported images".to_owned()))? {
+        if let Some(target) = containerd.image(&name).await? {
+            add_other_names(containerd, images, &name, &target).await?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
