@@ -14,6 +14,8 @@ const PROXIES: [&str; 6] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy
 const LINE_BREAKS: [char; 2] = ['\r', '\n'];
 /// They replace a server's data.
 const FOR_ONE_START: [&str; 3] = ["resync", "cluster-reset", "cluster-reset-restore-path"];
+/// An agent of 0.6.0 has accepted this flag of servers, without an effect.
+const NOT_FOR_AGENTS: &str = "system-default-registry";
 
 /// Whether the service gets this variable of the installation.
 pub fn is_for_service(name: &str) -> bool {
@@ -70,7 +72,7 @@ impl ServiceDefinition {
         let program = words.first().and_then(|word| words::program_in(service.manager, word));
         let program = program.filter(|path| path.is_absolute() && path.ends_with("coracle"));
 
-        Self {
+        let found = Self {
             bin_dir: program.as_deref().and_then(Path::parent).map(Path::to_owned),
             flags: words
                 .iter()
@@ -80,7 +82,8 @@ impl ServiceDefinition {
                 .collect(),
             variables: service.manager.environment_format().entries(environment_file),
             ..Self::default()
-        }
+        };
+        if service.role == Role::Agent { found.without(NOT_FOR_AGENTS) } else { found }
     }
 
     /// Earlier settings stay, unless the same one is given. An empty variable removes its setting.
@@ -221,6 +224,17 @@ mod tests {
         let edited = Installed(ServiceManager::Systemd, unit.to_owned(), String::new());
         let upgraded = edited.change(&[("CORACLE_NODE_NAME", "new")], &[], true);
         assert_eq!(upgraded.1, "[Service]\nExecStart=/opt/coracle server '--tls-san' 'a b' --selinux\n");
+    }
+
+    #[test]
+    fn only_an_agent_loses_the_default_registry() {
+        for flag in ["--system-default-registry hub.test", r#""--system-default-registry=hub.test""#] {
+            for (role, kept) in [(Role::Agent, "--selinux".to_owned()), (Role::Server, format!("{flag} --selinux"))] {
+                let unit = format!("ExecStart=/opt/coracle {} {flag} --selinux\n", role.as_str());
+                let service = Service { manager: ServiceManager::Systemd, role };
+                assert_eq!(ServiceDefinition::parse(service, &unit, "").flags.join(" "), kept);
+            }
+        }
     }
 
     #[test]
