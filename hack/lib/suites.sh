@@ -49,7 +49,7 @@ suite install-files files 2 'OLD_RELEASE DIST_ARCHIVE DIST_PACKAGE' \
 suite install-cargo source 35 '' 'test/released/from-source install'
 suite upgrade-fleet binary 10 'OLD_RELEASE micromamba cgroup-v1 programs' \
     'CORACLE_PREVIOUS_ARCHIVE=$OLD_RELEASE test/suites/e2e/fleet fleet_comes_from_one_file'
-suite last-release binary 33 '' 'test/released/last-release'
+suite last-release binary 20 '' 'test/released/last-release'
 
 suite ci-scenarios binary 12 '' 'hack/test --e2e'
 
