@@ -1,19 +1,44 @@
 //! A running node follows changes of its registries, of the machine's CAs, and of the size of its disk.
+//! It reads the machine's files as the C library does.
 
 use anyhow::ensure;
 use serde_json::json;
 
-use super::Host;
 use super::application::pod_processes;
 use super::images::{fails, run_on};
 use super::registry::{Image, PASSWORD, Registry, USER};
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
+use super::{GATEWAY, Host};
 use crate::host::binary;
 use crate::kubectl::Kubectl;
+use crate::resolver::OutsideResolver;
 
 const NODE: &str = "server-1";
 const KUBELET_DIRECTORY: &str = "/var/lib/coracle/agent/kubelet";
+
+pub fn latin_1_spoils_no_file() -> anyhow::Result<()> {
+    let _resolver = OutsideResolver::start((GATEWAY, 53))?;
+    explained(hosts(1, 0)?, |hosts| {
+        let resolvers = format!("nameserver {GATEWAY}\nsearch office.example\n");
+        for (name, text) in [("resolv.conf", resolvers.as_str()), ("hosts", "127.0.0.1 localhost\n")] {
+            std::fs::write(hosts[0].dir.join("etc").join(name), [b"# B\xfcro\n", text.as_bytes()].concat())?;
+            hosts[0].run(&format!("mount --bind /etc/coracle/{name} /etc/{name}"))?;
+        }
+        start(hosts, 1, "")?;
+
+        let k = hosts[0].kubectl()?;
+        for (name, host_network) in [("plain", false), ("on-host", true)] {
+            let containers =
+                [json!({"name": "main", "image": "coracle.invalid/busybox:test", "command": ["sleep", "3600"]})];
+            let spec = json!({"hostNetwork": host_network, "containers": containers});
+            k.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}).to_string())?;
+        }
+        k.until("exec plain -- nslookup -type=a outside.example.", |answer| answer.contains(GATEWAY))?;
+        k.run("exec plain -- grep office.example /etc/resolv.conf")?;
+        k.until_ok("exec on-host -- grep localhost /etc/hosts").map(drop)
+    })
+}
 
 pub fn need_no_restart() -> anyhow::Result<()> {
     explained(hosts(1, 0)?, |hosts| {

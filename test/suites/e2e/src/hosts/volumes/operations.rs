@@ -56,6 +56,33 @@ pub fn chosen_right() -> anyhow::Result<()> {
     })
 }
 
+pub fn none_without_a_controller() -> anyhow::Result<()> {
+    explained(lean_hosts(1, 1)?, |hosts| {
+        start(hosts, 1, "")?;
+        Application::start(hosts, "shop", "local-path", &["data"])?;
+        let place = "-n shop get pod db-0 -o jsonpath={.spec.nodeName}/{.metadata.uid}";
+        let before = hosts[0].kubectl()?.run(place)?;
+
+        restart_with(&mut hosts[0], "disable-controller-manager: true\n")?;
+        refused(&hosts[0], "volume -n shop move data-db-0 --to server-1", &["no controller takes the operation"])?;
+        let k = hosts[0].kubectl()?;
+        ensure!(k.run("get volumeoperations -A -o name")?.trim().is_empty(), "the operation is left behind");
+
+        // A second application shows that the controllers of volumes work again.
+        restart_with(&mut hosts[0], "")?;
+        Application::start(hosts, "other", "local-path", &["data"])?.volume("move data-db-0 --to server-1")?;
+        ensure!(before.starts_with("agent-1/") && k.run(place)? == before, "the pod has moved after all");
+        Ok(())
+    })
+}
+
+fn restart_with(server: &mut Host, config: &str) -> anyhow::Result<()> {
+    server.terminate()?;
+    server.write("etc/config.yaml", config)?;
+    server.relaunch()?;
+    server.kubectl()?.until_ok("get --raw /readyz").map(drop)
+}
+
 fn claims_of_a_pod(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     let app = Application::start(hosts, "split", "local-path", &["data", "log"])?;
     app.write("first")?;
