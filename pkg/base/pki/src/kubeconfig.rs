@@ -43,7 +43,8 @@ impl std::fmt::Display for Kubeconfig<'_> {
             "current-context": cluster,
             "users": [{"name": user, "user": credentials}],
         });
-        f.write_str(&serde_saphyr::to_string(&file).map_err(|_| std::fmt::Error)?)
+        let unfolded = serde_saphyr::ser_options! { prefer_block_scalars: false };
+        f.write_str(&serde_saphyr::to_string_with_options(&file, unfolded).map_err(|_| std::fmt::Error)?)
     }
 }
 
