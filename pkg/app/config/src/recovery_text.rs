@@ -50,11 +50,13 @@ pub(crate) struct MendedText {
     pub had_plain_text: bool,
 }
 
-/// A title may have any encoding, because the rest is ASCII. Web pages turn spaces into no-break spaces.
+/// A title may have any encoding, because the rest is ASCII. Web pages turn spaces into no-break spaces, and add
+/// invisible characters, which would become part of a setting.
 pub(crate) fn read(file: impl Read) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     file.take(BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(apimachinery::text::decode(&bytes).replace('\u{a0}', " "))
+    let is_invisible = |sign| matches!(sign, '\0' | '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{feff}');
+    Ok(apimachinery::text::decode(&bytes).replace(is_invisible, "").replace('\u{a0}', " "))
 }
 
 /// Whether the text is meant to be a recovery file, even a damaged one. A snapshot may contain anybody's keys.
@@ -184,6 +186,7 @@ mod tests {
             text.replace('\n', "\r"),
             text.replace('\n', "\r\n\r\n"),
             text.replace(' ', "\u{a0}"),
+            text.replace(':', "\u{200b}:").replace('\n', "\u{200b}\n"),
             text.to_owned() + "Ask Ann before you use it",
             format!("Production cluster\n{text}"),
             format!("# Production {}", text.replace('\n', " ")),
@@ -191,7 +194,7 @@ mod tests {
             format!("```\n{text}```\n"),
             format!("# #: etcd-s3-bucket: off\n# {}\n{text}", RecoveryKey::generate().0.lines().last().unwrap()),
         ];
-        let encoded = [utf16(&format!("\u{feff}{text}")), [b"B\xfcro\n", text.as_bytes()].concat()];
+        let encoded = [utf16(&format!("\u{feff}{text}")), utf16(&text), [b"B\xfcro\n", text.as_bytes()].concat()];
 
         for (index, bytes) in texts.map(String::into_bytes).into_iter().chain(encoded).enumerate() {
             let copy = parse(&bytes).unwrap_or_else(|error| panic!("{index}: {error}"));
