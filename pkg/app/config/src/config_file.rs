@@ -384,6 +384,11 @@ mod tests {
         std::os::unix::fs::symlink("config.yaml.d", directory.path().join("config.yaml.d")).expect("a loop");
         let error = files(&directory.path().join("config.yaml"), false).expect_err("unreadable").to_string();
         assert!(error.starts_with("cannot read") && error.contains("config.yaml.d"), "{error}");
+
+        for (file, link) in [("a.yaml", "a.yaml"), ("b.yaml", "b.yaml.d")] {
+            std::os::unix::fs::symlink("nowhere", directory.path().join(link)).expect("a link");
+            assert!(files(&directory.path().join(file), false).is_err(), "{link}");
+        }
     }
 
     #[test]

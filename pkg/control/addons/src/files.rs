@@ -19,7 +19,8 @@ pub struct ManifestListing {
     pub files: Vec<PathBuf>,
 }
 
-/// Leaves out hidden entries, and a file `NAME` beside which there is a `NAME.skip`.
+/// Leaves out hidden entries, and a file `NAME` beside which there is a `NAME.skip`. A link that leads nowhere is
+/// listed, so that the failure to read it is reported.
 pub fn list(directory: &Path) -> io::Result<ManifestListing> {
     let mut listing = ManifestListing::default();
     add(&mut listing, directory, 0)?;
@@ -38,7 +39,7 @@ fn add(listing: &mut ManifestListing, directory: &Path, depth: usize) -> io::Res
             .is_some_and(|ending| ["yaml", "yml", "json"].iter().any(|one| ending.eq_ignore_ascii_case(one)));
         if path.is_dir() && depth < DEPTH_MAX {
             add(listing, &path, depth + 1)?;
-        } else if is_manifest && path.is_file() && !path.with_added_extension("skip").exists() {
+        } else if is_manifest && (path.is_file() || !path.exists()) && !path.with_added_extension("skip").exists() {
             listing.files.push(path);
         }
     }
@@ -75,9 +76,10 @@ mod tests {
         ] {
             fs::write(directory.path().join(name), "").expect("written");
         }
+        std::os::unix::fs::symlink("nowhere", directory.path().join("f.yaml")).expect("a link");
         assert_eq!(
             list(directory.path()).expect("readable").files,
-            ["a.yaml", "b/x.yml", "c.json", "e.YAML"].map(|name| directory.path().join(name))
+            ["a.yaml", "b/x.yml", "c.json", "e.YAML", "f.yaml"].map(|name| directory.path().join(name))
         );
     }
 }
