@@ -53,8 +53,10 @@ pub fn initialize(data_dir: &Path) -> Result<(), DirectoryError> {
 fn read_version(data_dir: &Path) -> Result<usize, DirectoryError> {
     k3s_directory::refuse(data_dir)?;
     let path = data_dir.join(VERSION_FILE);
-    let found = match fs::read_to_string(&path) {
-        Ok(text) => text.trim().parse::<usize>().map_err(|_| DirectoryError::damaged(path, &"it has no number"))?,
+    let found = match fs::read(&path) {
+        Ok(bytes) => apimachinery::text::decode(&bytes).trim().parse::<usize>().map_err(|_| {
+            DirectoryError::damaged(path, &"it has no number; if no newer release has run here, delete it")
+        })?,
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => 0,
         Err(cause) => return Err(DirectoryError::Unreadable { path, cause }),
     };
