@@ -15,9 +15,11 @@ use storage::StoredObject;
 use super::addresses::{MANAGED_BY, MANAGER, OwningService, has_right_labels};
 use super::finding::RepairFinding;
 use super::{ServiceCidrRanges, stored_services};
-use crate::Registry;
+use crate::{Registry, metadata};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(180);
+/// As in upstream, an address may be written this long before its Service.
+const GRACE_SECONDS: i64 = 60;
 const REPORTER: &str = "ipallocator-repair-controller";
 
 const NOT_ALLOCATED: &str = "ClusterIPNotAllocated";
@@ -100,7 +102,7 @@ impl Registry {
             Some(holder) => {
                 let OwningService { namespace, name } = &holder;
                 let service = services.get(&(namespace.clone(), name.clone()));
-                if service.is_some_and(|service| has(service, address)) {
+                if service.is_some_and(|service| has(service, address)) || is_young(object) {
                     return Ok(());
                 }
                 match service {
@@ -160,4 +162,10 @@ fn judge(
 fn has(service: &Value, address: IpAddr) -> bool {
     let listed = service.array_at("spec/clusterIPs").iter().filter_map(Value::as_str);
     listed.filter_map(|text| text.parse::<IpAddr>().ok()).any(|one| one == address)
+}
+
+/// Returns true if the Service of this address may not have been written yet.
+fn is_young(object: &Value) -> bool {
+    let age = apimachinery::time::seconds_between(object.meta_str("creationTimestamp"), &metadata::now());
+    age.is_some_and(|age| age <= GRACE_SECONDS)
 }
