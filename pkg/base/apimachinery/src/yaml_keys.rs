@@ -109,8 +109,8 @@ mod tests {
                 "line 5: key \"b\" already set in map, line 3: key \"a\" already set in map",
             ),
             (
-                "l:\n- x: 1\n  x: 2\n- y: ~\n  y: []\n",
-                "line 3: key \"x\" already set in map, line 5: key \"y\" already set in map",
+                "l:\n- x: 1\n  x: 2\n- z: ~\n  z: []\n",
+                "line 3: key \"x\" already set in map, line 5: key \"z\" already set in map",
             ),
             (
                 r#"{"a":1,"m":{"b":1,"b":2},"a":3}"#,

@@ -170,7 +170,7 @@ fn a_word_is_an_application_or_a_path() {
     for word in ["deploy/wiki", "Deployments/wiki", "deployment.apps/wiki"] {
         assert_eq!(parsed(None, word).unwrap(), "coracle recover -n default deployment/wiki");
     }
-    assert_eq!(parsed(Some("a"), "role/x; it's").unwrap(), r"coracle recover -n a 'role/x; it'\''s'");
+    assert_eq!(parsed(Some("a"), "role/x; it's").unwrap(), r#"coracle recover -n a "role/x; it's""#);
     assert_eq!(parsed(None, "saved/monday"), None);
     for path in ["monday", "./monday", "/monday", "s3://bucket/monday", "pvc/"] {
         assert_eq!(parsed(Some("a"), path), None, "{path}");
