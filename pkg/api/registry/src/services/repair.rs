@@ -166,6 +166,6 @@ fn has(service: &Value, address: IpAddr) -> bool {
 
 /// Returns true if the Service of this address may not have been written yet.
 fn is_young(object: &Value) -> bool {
-    let age = apimachinery::time::seconds_between(object.meta_str("creationTimestamp"), &metadata::now());
-    age.is_some_and(|age| age <= GRACE_SECONDS)
+    let times = [object.meta_str("creationTimestamp"), &metadata::now()].map(apimachinery::time::parse);
+    matches!(times, [Some(created), Some(now)] if now.duration_since(created).as_secs() <= GRACE_SECONDS)
 }
