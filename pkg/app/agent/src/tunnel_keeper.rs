@@ -23,7 +23,8 @@ pub struct TunnelKeeper {
     pub connector: ServerConnector,
     pub servers: ServerList,
     pub addresses: watch::Receiver<PerFamily<IpAddr>>,
-    /// Is notified of each new tunnel. Servers restart to change their settings, so the cluster info may be outdated then.
+    /// The keeper notifies it of each new tunnel. Servers restart to change their settings, so the cluster info may be
+    /// outdated then.
     pub opened: Arc<Notify>,
     pub shutdown: Shutdown,
 }

@@ -39,7 +39,7 @@ pub fn config_path_or(arguments: &[OsString], variable: Option<OsString>) -> (Pa
 
 /// The configuration file and its drop-ins, in the order in which they apply.
 pub fn files(path: &Path, explicit: bool) -> anyhow::Result<Vec<PathBuf>> {
-    // Such as a link to a disk that is not mounted. The defaults would then start another cluster.
+    // A link may lead to a disk that is not mounted. The server must not start with the defaults then.
     for link in [path.to_owned(), drop_in_directory(path)].iter().filter(|link| link.is_symlink()) {
         link.metadata().with_context(|| format!("cannot read {}", link.display()))?;
     }

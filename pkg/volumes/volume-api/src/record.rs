@@ -131,7 +131,7 @@ pub struct OperationOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationResult {
     Done,
-    /// Stored records also have the second name.
+    /// Old stored records say `HasData` for a restore that was refused.
     #[serde(alias = "HasData")]
     Failed,
 }
