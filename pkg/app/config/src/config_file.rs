@@ -99,10 +99,12 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
         return Ok(ExpandedCommandLine { arguments, notes: Vec::new() });
     }
     // The files may hold a token. Users with a kubeconfig of their own need no access to them.
-    let is_closed = !runs
-        && !explicit
-        && (is_private(&drop_in_directory(&path)) || files(&path, explicit)?.iter().any(|file| is_private(file)));
-    let mut settings = if is_closed { Settings::new() } else { merged(&files(&path, explicit)?)? };
+    let may_be_closed = !runs && !explicit;
+    let files =
+        if may_be_closed && is_private(&drop_in_directory(&path)) { None } else { Some(files(&path, explicit)?) };
+    let files = files.filter(|files| !may_be_closed || !files.iter().any(|file| is_private(file)));
+    let is_closed = files.is_none();
+    let mut settings = merged(&files.unwrap_or_default())?;
     if !runs && !is_closed && command.get_arguments().any(|flag| flag.get_id() == "etcd_s3") {
         let (line, _) = insert(cli, arguments.clone(), &settings, runs);
         cluster_bucket::add(command, &plain_switches(cli, line.arguments), &mut settings);

@@ -51,7 +51,7 @@ pub fn start(
     Ok(())
 }
 
-pub fn is_home(storage: &Storage, server: &str) -> bool {
+fn is_home(storage: &Storage, server: &str) -> bool {
     let stored = storage.get(&format!("{}{}/{}", registry::SECRET_KEYS, keys::NAMESPACE, keys::SECRET));
     let secret = stored.and_then(|stored| apimachinery::json::from_slice::<Secret>(stored.body()).ok());
     secret.is_some_and(|secret| keys::home(&secret) == Some(server))

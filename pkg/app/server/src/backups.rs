@@ -1,7 +1,5 @@
 //! The loops that save snapshots and send them and the changes to the bucket.
 
-use backup::SnapshotKeeper;
-use backup::keeper::snapshot_directory;
 use backup::schedule::{self, SnapshotSchedule};
 use client::recorder::EventType;
 use client::{Client, Recorder};
@@ -11,19 +9,7 @@ use offsite::archiver::LogArchiver;
 use offsite::uploader::Uploader;
 use volume_api::keys;
 
-use crate::backup_leader;
 use crate::snapshots::SnapshotApi;
-
-/// Version 0.5.0 has not marked the directory. If this server has the backups of volumes, and its usual directory lacks
-/// them, they are on the chosen disk.
-fn adopt_disk(keeper: &SnapshotKeeper, options: &ServerOptions) {
-    let Some(disk) = keeper.disk() else { return };
-    let usual = snapshot_directory(&options.common.data_dir, None);
-    let has_had_backups = backup_leader::is_home(keeper.storage(), keeper.node()) && !usual.join("volumes").exists();
-    if let Err(error) = disk.adopt(has_had_backups) {
-        tracing::warn!(%error, "cannot mark the directory of the snapshots");
-    }
-}
 
 /// Runs the archiver until `archive_stop`, and the others until `shutdown`. `client` writes Events about failures on the Node.
 pub fn start(
@@ -35,7 +21,6 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let offsite = api.follow(options, Some(client.clone()))?;
     let keeper = api.0.clone();
-    adopt_disk(&keeper, options);
     // The loops that have reported these may not run again.
     let failed_parts: Vec<_> = keeper.health().problems().borrow().keys().copied().collect();
     for part in failed_parts.into_iter().filter(|part| *part != "snapshot" || options.snapshots.disable_snapshots) {

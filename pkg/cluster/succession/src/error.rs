@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 pub enum Error {
     #[error("{}: {cause}", .path.display())]
     File { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Read(#[from] io::Error),
     #[error("cannot seal the notice for the other servers")]
     Seal,
     #[error(transparent)]

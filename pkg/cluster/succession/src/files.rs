@@ -3,17 +3,14 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use component_base::durable;
+use component_base::{durable, files};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 
 pub fn read<T: DeserializeOwned>(file: &Path) -> Result<Option<T>, Error> {
-    let text = match std::fs::read(file) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        text => text.map_err(|cause| Error::file(file, cause))?,
-    };
+    let Some(text) = files::read(file)? else { return Ok(None) };
     apimachinery::json::from_slice(&text).map(Some).map_err(|cause| Error::file(file, cause))
 }
 

@@ -73,7 +73,6 @@ pub use certificates::identity::{has_key as has_node_key, secret_name as node_id
 pub use certificates::sign::CsrSigners;
 pub use load_balancer::{BEHIND_NAT, HostPort, LoadBalancerSettings};
 pub use node::lost as lost_nodes;
-pub use node::silence::NODE_GRACE;
 pub use quota::QuotaUsage;
 pub use replicaset::SparePods;
 pub use service_account_token::{SecretToken, TokenSigner};

@@ -7,7 +7,7 @@ use std::io::{BufReader, BufWriter, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use component_base::durable;
+use component_base::{durable, files};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -120,12 +120,7 @@ fn remove_partial(directory: &Path) -> Result<(), Error> {
 }
 
 pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Error> {
-    let entries = match fs::read_dir(directory) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(Error::io(directory)(error)),
-    };
-    entries.map(|entry| Ok(entry.map_err(Error::io(directory))?.file_name().to_string_lossy().into_owned())).collect()
+    Ok(files::entries(directory)?.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
 }
 
 /// Lists the snapshots of a directory, oldest first. Reads only their headers.
@@ -142,10 +137,7 @@ pub fn list(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
 
 /// A snapshot that cannot be read must not vanish from the list, or an older one would count as the newest.
 fn is_file(path: &Path) -> Result<bool, Error> {
-    match path.metadata() {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        found => Ok(found.map_err(Error::io(path))?.is_file()),
-    }
+    Ok(files::optional(path, path.metadata())?.is_some_and(|found| found.is_file()))
 }
 
 fn look(directory: &Path, name: String) -> Result<Option<ListedSnapshot>, Error> {

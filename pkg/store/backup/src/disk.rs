@@ -4,11 +4,10 @@
 //! be lost with the machine. So the server leaves a mark in the directory, and notes in its data directory that it has.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use component_base::durable;
+use component_base::{durable, files};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, directory};
@@ -53,7 +52,7 @@ fn is_mounted(was_on_system_disk: bool, is_on_system_disk: bool, has_mark: bool,
         // A mark below the mount point is left from a time without the disk.
         (false, true) => false,
         (true, false) => true,
-        // Disks may take turns, and version 0.5.0 has marked none of them.
+        // Disks may take turns, and one that has snapshots may lack the mark.
         (false, false) => has_mark || has_snapshots,
         (true, true) => has_mark,
     }
@@ -76,10 +75,7 @@ impl SnapshotDisk {
 
     fn marked(&self) -> Result<Option<MarkedDirectory>, Error> {
         let file = self.data_dir.join(NOTE);
-        let text = match fs::read(&file) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            text => text.map_err(Error::io(&file))?,
-        };
+        let Some(text) = files::read(&file)? else { return Ok(None) };
         apimachinery::json::from_slice(&text).map(Some).map_err(|error| Error::io(&file)(error.into()))
     }
 
@@ -118,16 +114,6 @@ impl SnapshotDisk {
             File::create(&mark).and_then(|_| durable::sync(&self.directory)).map_err(Error::io(&mark))?;
         }
         self.note()
-    }
-
-    /// Takes over from a version that left no marks. `has_had_backups` says that the directory cannot be a new one.
-    pub fn adopt(&self, has_had_backups: bool) -> Result<(), Error> {
-        match self.marked()? {
-            Some(_) => Ok(()),
-            None if has_snapshots(&self.directory) => self.mark(),
-            None if has_had_backups && self.is_on_system_disk() => self.note(),
-            None => Ok(()),
-        }
     }
 
     fn note(&self) -> Result<(), Error> {
@@ -169,16 +155,6 @@ mod tests {
         let disk = SnapshotDisk::new(&root.path().join("usb"), root.path());
         fs::write(root.path().join(NOTE), "{").unwrap();
         assert!(disk.prepare().unwrap_err().to_string().contains(NOTE) && !disk.directory().exists());
-    }
-
-    #[test]
-    fn an_upgrade_without_the_disk_expects_it() {
-        for has_had_backups in [false, true] {
-            let root = tempfile::tempdir().unwrap();
-            let disk = SnapshotDisk::new(&root.path().join("usb"), root.path());
-            disk.adopt(has_had_backups).unwrap();
-            assert_eq!(disk.prepare().is_err(), has_had_backups);
-        }
     }
 
     #[test]

@@ -22,6 +22,9 @@ pub enum Error {
     Keys(#[from] pki::Error),
     #[error(transparent)]
     Write(#[from] component_base::durable::WriteError),
+    /// An error of [`component_base::files`], which names the path.
+    #[error(transparent)]
+    Read(#[from] io::Error),
     /// There is no such snapshot.
     #[error("there is no snapshot {name:?} in {}", directory.display())]
     NotFound { name: String, directory: PathBuf },

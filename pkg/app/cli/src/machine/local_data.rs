@@ -97,7 +97,7 @@ pub fn volumes(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
         items.push((format!("{what} of {}", claim.as_deref().unwrap_or("a PVC")), path_of(&held)));
     }
 
-    // A volume of version 0.3.0 has no stamp, and its class may have given it any name.
+    // A volume may have no stamp, and its class may have given it any name.
     for path in entries(&root)? {
         let is_known = [COPIES, SET_ASIDE, STAMPS].iter().any(|own| path.ends_with(own))
             || items.iter().any(|(_, known)| *known == path);

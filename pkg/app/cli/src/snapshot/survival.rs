@@ -19,7 +19,7 @@ use offsite::Bucket;
 pub struct RecordedSettings(Option<SettingValues>);
 
 impl RecordedSettings {
-    /// Versions before 0.5.0 may have recorded none.
+    /// A snapshot may have no record of them.
     pub fn of(archive: &Archive, keys: &pki::SecretKeys) -> Self {
         let record = server::recorded_in(&archive.state, keys.clone()).ok();
         Self(record.filter(|record| *record != SettingsRecord::default()).map(|record| record.values(&RULES)))

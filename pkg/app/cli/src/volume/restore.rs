@@ -165,7 +165,7 @@ fn has_outlived(later: &BackupEntry, last: &BackupEntry) -> bool {
         _ if later.description.is_last => false,
         (Some(true), _) => false,
         (Some(false), Some(true)) => later.time > last.time,
-        // The other volume may stem from an unfinished restore of the namespace, and backups of 0.3.0 name no neighbours.
+        // The other volume may stem from an unfinished restore of the namespace, or the backup names no neighbours.
         _ => later.time.duration_since(last.time) > OUTLIVED_AFTER,
     }
 }

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 /// Kubelets renew their Leases this often.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Upstream's default for how long a node may be silent.
-pub const NODE_GRACE: Duration = Duration::from_secs(50);
+#[cfg(test)]
+pub(super) const NODE_GRACE: Duration = Duration::from_secs(50);
 
 pub(super) struct HeartbeatTracker {
     /// Time of the last sign of life from each node.

@@ -98,7 +98,25 @@ fn disk(directory: &Path) -> Option<(String, VolumeUsage)> {
 
 #[cfg(test)]
 mod tests {
+    use procfs::{FromRead as _, FromReadSI as _};
+
     use super::*;
+
+    #[test]
+    fn the_totals_leave_out_idle_time_and_available_memory() {
+        let kernel = "cpu  1 2 3 100 100 4 5 6 100 100\nctxt 0\nbtime 0\nprocesses 0\n";
+        let kernel = KernelStats::from_read(kernel.as_bytes(), procfs::current_system_info()).unwrap();
+        let unused = "MemFree Buffers Cached SwapCached Active Inactive Dirty Writeback Mapped Slab Committed_AS \
+                      VmallocTotal VmallocUsed VmallocChunk";
+        let mut memory = String::from_iter(unused.split(' ').map(|name| format!("{name}: 0 kB\n")));
+        memory += "MemTotal: 10 kB\nMemAvailable: 6 kB\nAnonPages: 3 kB\nSwapTotal: 8 kB\nSwapFree: 7 kB\n";
+
+        let all = totals(&kernel.total, &Meminfo::from_read(memory.as_bytes()).unwrap(), CgroupCounters::default());
+        assert_eq!(
+            [all.cpu_nanos, all.working_set, all.rss, all.swap, all.swap_limit],
+            [210_000_000, 4096, 3072, 1024, 8192].map(Some)
+        );
+    }
 
     #[test]
     fn this_process_is_a_part_of_the_machine() {

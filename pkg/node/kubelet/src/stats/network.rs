@@ -81,7 +81,7 @@ fn is_default(route: &RouteEntry) -> bool {
 #[cfg(test)]
 mod tests {
     use procfs::FromRead as _;
-    use procfs::net::InterfaceDeviceStatus;
+    use procfs::net::{InterfaceDeviceStatus, RouteEntries};
 
     use super::*;
 
@@ -93,5 +93,14 @@ mod tests {
         let received = TrafficCounters { bytes: 1, packets: 2, errors: 3, dropped: 4 };
         let sent = TrafficCounters { bytes: 5, packets: 6, errors: 7, dropped: 8 };
         assert_eq!(interfaces(devices), [InterfaceCounters { name: "eth0".to_owned(), received, sent }]);
+    }
+
+    #[test]
+    fn the_half_route_of_a_vpn_is_no_default_route() {
+        let text = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT\n\
+                    tun0 00000000 0100080A 0003 0 0 0 00000080 0 0 0\n\
+                    enp1s0 00000000 010200C0 0003 0 0 100 00000000 0 0 0\n";
+        let routes = RouteEntries::from_read(text.as_bytes()).unwrap().0;
+        assert_eq!(routes.into_iter().find(is_default).unwrap().iface, "enp1s0");
     }
 }

@@ -101,7 +101,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         identity: "test".to_owned(),
         root_ca_pem: api.pki.server_ca().cert_pem(),
         timings: ElectionTimings::default(),
-        node_grace: controller::NODE_GRACE,
+        node_grace: std::time::Duration::from_secs(50),
         spare_pods: (!lacks_spare_pods).then(controller::SparePods::default),
         ended_pods_max: usize::MAX,
         quota_usage,
