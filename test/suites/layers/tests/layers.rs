@@ -74,8 +74,19 @@ const LAYERS: &[(u8, &[&str])] = &[
 ];
 
 /// The directories of `pkg`, lowest first. A directory may only depend on those of earlier rows.
-const DIRECTORIES: &[&[&str]] =
-    &[&["base"], &["store"], &["api"], &["network", "volumes"], &["control", "node"], &["cluster"], &["app"]];
+const DIRECTORIES: &[&[&str]] = &[
+    &["base"],
+    &["store"],
+    &["api"],
+    &["network", "volumes"],
+    &["backup"],
+    &["control", "node"],
+    &["cluster"],
+    &["app"],
+];
+
+/// It drives the other parts as a command does, so it also uses the directories above its own.
+const ABOVE_ITS_DIRECTORY: &str = "recovery";
 
 /// Other crates of layer 0 may use its basic machinery.
 const EXCEPTIONS: &[(&str, &str)] = &[
@@ -216,7 +227,7 @@ fn directories_depend_only_on_lower_directories() {
         let Some((own_row, own)) = place_of(&package) else { continue };
         for need in &needs {
             let Some((row, other)) = place_of(need) else { continue };
-            if other != own && row >= own_row {
+            if other != own && row >= own_row && package != ABOVE_ITS_DIRECTORY {
                 wrong.push(format!("{own}/{package} depends on {other}/{need}"));
             }
         }
