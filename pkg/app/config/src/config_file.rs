@@ -112,13 +112,16 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
 
     let mut warning = None;
     if recovery_flags::takes_file(command) {
+        let mut names_a_store = false;
         for index in at + 1..arguments.len() {
             let before = arguments[index - 1].to_string_lossy();
             if !before.starts_with('-') || !takes_next(command, &before) {
+                names_a_store |= recovery_flags::names_a_store(command, &arguments[index]);
                 recovery_flags::mark_if_directory(command, &mut arguments[index], &mut settings);
                 recovery_flags::mark_if_file(&mut arguments[index]);
             }
         }
+        arguments.extend(names_a_store.then(|| recovery_flags::NAMES_A_STORE.into()));
         warning = recovery_flags::add(command, &arguments, &mut settings)?;
     }
 

@@ -12,24 +12,30 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   Before anything happens, turn backups on. This writes the recovery file, recovery.key:
     coracle backup setup https://s3.example.com/backups --access-key KEY --secret-key SECRET
-  List the recent deletions and changes, each with the command that undoes it:
+  List the recent deletions, each with the command that brings it back:
     coracle recover --recovery-key recovery.key
-  Undo `helm uninstall wiki`. The other applications keep all their data:
+  Undo `helm uninstall wiki`, or the deletion of the whole namespace:
     coracle recover -n shop release/wiki --recovery-key recovery.key
-  Undo an upgrade with a bad migration. Objects and data go back to the last backup before it, so take one first:
-    coracle backup now -n shop
-    coracle recover -n shop release/wiki --recovery-key recovery.key
-  The same without Helm, for an application and its database:
-    coracle recover -n shop deployment/wiki statefulset/postgres --recovery-key recovery.key
-  List the backups of an application, and take another one:
-    coracle recover -n shop release/wiki --dry-run
+    coracle recover -n shop --recovery-key recovery.key
+  Undo an upgrade with a bad migration. List the application's backups, and take objects and data back to one:
+    coracle recover -n shop release/wiki
     coracle recover -n shop release/wiki --version ID
+  The same without Helm, for an application and its database:
+    coracle recover -n shop deployment/wiki statefulset/postgres --version ID
   List the versions of a PVC's data, and take one:
     coracle recover -n shop pvc/data
     coracle recover -n shop pvc/data --version ID
+  Take the objects of the whole cluster back to a snapshot from `coracle backup ls`. That also lists the store that a
+  restore or a join has replaced:
+    coracle recover SNAPSHOT
+  A disk with PVCs is lost, and its node runs:
+    coracle recover
   A node is lost and switched off. Start its pods from their standby copies or backups:
     coracle recover --machine-is-off
-  All machines are lost. On a blank one:
+  Half of the servers or more are lost. On a remaining one:
+    coracle server --cluster-reset
+    coracle recover --machine-is-off
+  All machines are lost. On a blank one, after `INSTALL_CORACLE_SKIP_START=1 ./install.sh server`:
     coracle recover recovery.key
   The same with backups on a disk:
     coracle recover /mnt/usb/coracle";
@@ -38,9 +44,9 @@ Examples:
 pub(crate) fn adapt_flag(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "file" => flag.required_unless_present(Reset).conflicts_with(Reset).value_name("WHAT").help(
-            "An application, such as release/wiki, deployment/wiki or pvc/data; the recovery file; the directory of the backups; a snapshot; or a store that was set aside",
+            "An application, such as release/wiki, deployment/wiki or pvc/data; the recovery file; the directory of the backups; or a snapshot",
         ),
-        "to" => flag.help("Go back to a point in time, such as 2030-01-31T14:05:09Z, or latest"),
+        "to" => flag.help("Go back to a point in time, such as 2030-01-31T14:05:09Z. With `latest`, data from a backup gets the newest objects instead of its own"),
         "line" => flag.conflicts_with(Reset),
         _ => flag,
     }
@@ -52,13 +58,25 @@ pub struct RecoverOptions {
     /// cluster keeps running
     #[arg(long, short = 'n', value_name = "NAME", value_parser = parse_namespace)]
     pub namespace: Option<String>,
-    /// Take this row of a list: a backup or a change of an application, a version of a PVC, or one of two clusters in the
+    /// Take this row of a list: a backup, a version of a PVC, or one of two clusters in the
     /// bucket. `current` gives up an unfinished recovery
     #[arg(long, value_name = "ID", conflicts_with = "line")]
     pub version: Option<String>,
     /// Make a copy of the application in this namespace, and leave the original alone
     #[arg(long, value_name = "NAMESPACE", value_parser = parse_namespace)]
     pub into: Option<String>,
+    /// Restore the PVC into a new one of this name, and leave the original alone
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "into")]
+    pub new_claim: Option<String>,
+    /// Restore the PVC on this node
+    #[arg(long, value_name = "NODE", conflicts_with = "into")]
+    pub node: Option<String>,
+    /// Restore the intact files of a PVC's damaged backup
+    #[arg(long, conflicts_with = "into")]
+    pub salvage: bool,
+    /// The argument is a recovery file, a directory or a snapshot. [`crate::recovery_flags`] adds it
+    #[arg(long, hide = true)]
+    pub names_a_store: bool,
     /// Do not ask
     #[arg(long, short = 'y')]
     pub yes: bool,

@@ -42,7 +42,7 @@ fn wants_one(command: &Command, arguments: &[OsString]) -> bool {
 
     // A recovery of the cluster starts a server, which writes the file. Before an import, the variable names the old cluster.
     let is_for_local_server = match command.get_name() {
-        "recover" => !has("-n") && !has("--namespace"),
+        "recover" => has(crate::recovery_flags::NAMES_A_STORE) && !has("-n") && !has("--namespace"),
         name => name == "import",
     };
     has_flag && !has("--kubeconfig") && !is_for_local_server
@@ -61,7 +61,10 @@ mod tests {
             let arguments: Vec<OsString> = line.split(' ').map(Into::into).collect();
             wants_one(cli.find_subcommand(&arguments[0]).expect("a command"), &arguments)
         };
-        assert_eq!(["status", "volume ls", "snapshot ls", "recover -n shop"].map(wants), [true; 4]);
-        assert_eq!(["status --kubeconfig=a", "server", "recover", "import", "scheduler"].map(wants), [false; 5]);
+        assert_eq!(["status", "volume ls", "snapshot ls", "recover -n shop", "recover"].map(wants), [true; 5]);
+        assert_eq!(
+            ["status --kubeconfig=a", "server", "recover --names-a-store", "import", "scheduler"].map(wants),
+            [false; 5]
+        );
     }
 }

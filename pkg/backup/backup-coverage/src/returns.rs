@@ -11,6 +11,8 @@ use crate::workload::{RunningWorkload, Workload, WorkloadName};
 pub enum Outlook {
     /// It may only need more time.
     Starting,
+    /// A container fails, perhaps only until its database is back.
+    Failing,
     Stuck,
     /// Neither its object nor a pod is there.
     Gone,
@@ -86,7 +88,7 @@ fn diagnose(name: &WorkloadName, workload: &Workload, now: &ClusterObjects) -> S
             format!("Start that machine. If it is gone for good, run `coracle machine remove {node}`."),
         ),
         Some(PodObstacle::Container(reason)) => (
-            Outlook::Stuck,
+            Outlook::Failing,
             format!("fails with {reason}"),
             format!("{details} and `coracle kubectl logs -n {namespace} {pod_name}` say why."),
         ),

@@ -4,11 +4,8 @@ use serde_json::Value;
 
 /// The file in the data directory of a server whose store is recovered.
 pub const JOURNAL: &str = "recovery.json";
-/// The annotation of a Namespace for the whole namespace: `ID:GOAL`.
-pub const NAMESPACE_MARK: &str = "coracle.io/recovery";
-/// The start of the annotation for one application. Its value is JSON with a `command`.
-pub const APPLICATION_MARK: &str = "recovery.coracle.io/";
-
+/// The start of the annotation that a Namespace has for each recovery in it. Its value is JSON with a `command`.
+pub const MARK: &str = "recovery.coracle.io/";
 /// The value of `--version` that keeps all as it is.
 pub const CURRENT: &str = "current";
 
@@ -18,13 +15,8 @@ pub fn way_out(namespace: Option<&str>) -> String {
 }
 
 /// The command that goes on, if the annotation is such a mark.
-pub fn command_of(namespace: &str, key: &str, value: &str) -> Option<String> {
-    if key == NAMESPACE_MARK {
-        let (_, goal) = value.split_once(':')?;
-        return Some(format!("coracle recover -n {namespace} {goal}").trim_end().to_owned());
-    }
-
-    key.strip_prefix(APPLICATION_MARK)?;
+pub fn command_of(key: &str, value: &str) -> Option<String> {
+    key.strip_prefix(MARK)?;
     let mark: Value = serde_json::from_str(value).ok()?;
     mark["command"].as_str().filter(|command| command.starts_with("coracle recover ")).map(str::to_owned)
 }

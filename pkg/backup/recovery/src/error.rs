@@ -27,6 +27,8 @@ pub enum RecoveryError {
     Succession(#[from] succession::Error),
     #[error(transparent)]
     Write(#[from] component_base::durable::WriteError),
+    #[error("an object cannot be packed: {0}")]
+    Packing(#[from] io::Error),
     #[error("an object cannot be read: {0}")]
     Malformed(#[from] serde_json::Error),
     #[error("{}: {cause}", .path.display())]
@@ -37,21 +39,21 @@ pub enum RecoveryError {
     #[error("no snapshot has the namespace {name}; this command reads {} and the bucket, but no directory of another machine", .directory.display())]
     UnknownNamespace { name: String, directory: PathBuf },
     #[error(
-        "no snapshot has the namespace {0}; give --to TIME for the log archive, or leave out --namespace to recover only the data of PVCs"
+        "no backup has {name} in the namespace {namespace}; check its name and -n. `coracle recover --dry-run` lists the recent deletions of all namespaces"
     )]
-    YoungNamespace(String),
+    UnknownApplication { namespace: String, name: String },
     #[error(
-        "no backup has {name} in the namespace {namespace}{}; check its name and -n{}. `coracle recover --dry-run` lists the recent deletions of all namespaces",
-        .since.map(|time| format!(" (the oldest objects are of {time:.0})")).unwrap_or_default(),
-        .similar.as_ref().map(|command| format!(", as in `{command}`")).unwrap_or_default()
+        "the namespace {namespace} has no backup {id:?}; `coracle backup ls -n {namespace}` lists its backups. For another version of a PVC, name it as pvc/NAME"
     )]
-    UnknownApplication { namespace: String, name: String, since: Option<Timestamp>, similar: Option<String> },
-    #[error("{name} has no backup or change with the ID {id:?}; `{command} --dry-run` lists them")]
-    UnknownVersion { name: String, id: String, command: String },
+    UnknownVersion { namespace: String, id: String },
     #[error(
-        "the namespace {namespace} has no backup {id:?} with objects; `coracle backup ls -n {namespace}` lists its backups. For the version of a PVC, add pvc/NAME"
+        "the backup {id} lacks {lacking}; `{command} --to {end}` takes the objects of that time, and the last backup of each PVC up to then"
     )]
-    NoObjectsInBackup { namespace: String, id: String },
+    PartialBackup { id: String, lacking: String, command: String, end: Timestamp },
+    #[error(
+        "the PVCs of a pod go back together, but others use {claims} too; to take that back as well, run `{command}`"
+    )]
+    SharedClaims { claims: String, command: String },
     #[error("{state} has no {wanted}")]
     NotInState { state: String, wanted: String },
     #[error("the state with which this recovery began is out of reach; --to TIME begins again with another one")]
@@ -115,8 +117,8 @@ pub enum RecoveryError {
 impl RecoveryError {
     /// Whether more of the cluster's history could help.
     pub fn lacks_history(&self) -> bool {
-        use RecoveryError::{StateGone, UnknownApplication, UnknownNamespace, UnknownVersion};
-        matches!(self, UnknownNamespace { .. } | UnknownApplication { .. } | UnknownVersion { .. } | StateGone)
+        use RecoveryError::{StateGone, UnknownApplication, UnknownNamespace};
+        matches!(self, UnknownNamespace { .. } | UnknownApplication { .. } | StateGone)
     }
 }
 

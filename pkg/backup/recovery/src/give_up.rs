@@ -4,15 +4,17 @@ use client::{Api, Cached as _};
 use futures::future::LocalBoxFuture;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-use volume_api::volume_operation::VolumeOperation;
+use volume_api::volume_operation::{OperationAction, VolumeOperation};
 
 use crate::context::{RecoveryContext, RunningCluster};
 use crate::effects::hold;
 use crate::effects::objects::{PlanWriter, mark_namespace};
 use crate::error::RecoveryError;
-use crate::facts::{objects, volumes};
+use crate::facts::objects::LiveObjects;
+use crate::facts::volumes;
 use crate::mark::{self, UnfinishedRecovery};
 use crate::plan::data::recovery_of;
+use crate::plan::objects::{NAMESPACE, ObjectName};
 use crate::plan::writes::WritePlan;
 
 pub struct GiveUp {
@@ -31,18 +33,21 @@ impl GiveUp {
         namespace: &'a str,
     ) -> LocalBoxFuture<'a, Result<Self, RecoveryError>> {
         Box::pin(async move {
-            let live = objects::live(context, &running.api).await?;
-            let recoveries = mark::all_in(&live, namespace);
+            let live = LiveObjects::new(context, &running.api).await?.in_namespace(namespace).await?;
+            let recoveries = live.get(&ObjectName::new("", NAMESPACE, namespace)).map(mark::all_on).unwrap_or_default();
+            let ids = Vec::from_iter(recoveries.iter().filter_map(|it| Some(&it.mark.as_ref()?.id)));
             let mut operations = volumes::operations(&running.client).await?;
-            operations.retain(|operation| recoveries.iter().any(|it| recovery_of(operation) == Some(&it.id)));
-
+            operations.retain(|it| {
+                let is_under_way = !it.status.step.has_ended() && it.spec.action != OperationAction::Backup;
+                it.namespace() == namespace && (is_under_way || recovery_of(it).is_some_and(|id| ids.contains(&id)))
+            });
             let objects = WritePlan::for_giving_up(&live, namespace);
             Ok(Self { namespace: namespace.to_owned(), recoveries, objects, operations })
         })
     }
 
     pub fn has_work(&self) -> bool {
-        !self.recoveries.is_empty() || self.objects.is_held_already()
+        !self.recoveries.is_empty() || !self.operations.is_empty() || self.objects.is_held_already()
     }
 
     pub fn run<'a>(

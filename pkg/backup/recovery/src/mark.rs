@@ -1,53 +1,38 @@
 //! The annotation on a Namespace with which an interrupted recovery goes on. `coracle status` fails while it exists.
 
 use apimachinery::meta::ObjectExt as _;
-use backup_coverage::unfinished::{NAMESPACE_MARK, command_of};
-use jiff::Timestamp;
+use backup_coverage::unfinished::command_of;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::plan::data::DataTarget;
-use crate::plan::objects::{NAMESPACE, ObjectName, ObjectSet, annotation};
+use crate::plan::choice::Choice;
+use crate::plan::objects::ObjectName;
 
-/// The ID and the goal of the recovery of a whole namespace.
-pub fn of_namespace(namespace: &Value) -> Option<(&str, &str)> {
-    annotation(namespace, NAMESPACE_MARK).split_once(':')
+/// It keeps the choice of the first run, so that a second one finishes the same goal.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RecoveryMark {
+    /// The operations of the recovery have it as a label.
+    pub id: String,
+    pub command: String,
+    pub names: Vec<ObjectName>,
+    pub choice: Choice,
 }
 
-/// A recovery of a namespace, or of one of its applications.
 #[derive(Clone)]
 pub struct UnfinishedRecovery {
     /// Of its annotation.
     pub key: String,
-    pub id: String,
     pub command: String,
+    /// `None` if it cannot be read. The recovery can then only be given up, or begun again.
+    pub mark: Option<RecoveryMark>,
 }
 
-pub fn all_in(live: &ObjectSet, namespace: &str) -> Vec<UnfinishedRecovery> {
-    let Some(object) = live.get(&ObjectName::new("", NAMESPACE, namespace)) else { return Vec::new() };
+/// The recoveries that this Namespace has marks of.
+pub fn all_on(namespace: &Value) -> Vec<UnfinishedRecovery> {
     let read = |(key, value): (&String, &Value)| {
-        let command = command_of(namespace, key, value.as_str()?)?;
-        let id = match key.as_str() {
-            NAMESPACE_MARK => of_namespace(object)?.0.to_owned(),
-            _ => serde_json::from_str::<ApplicationMark>(value.as_str()?).map(|mark| mark.id).unwrap_or_default(),
-        };
-        Some(UnfinishedRecovery { key: key.clone(), id, command })
+        let value = value.as_str()?;
+        let mark = serde_json::from_str(value).ok();
+        Some(UnfinishedRecovery { key: key.clone(), command: command_of(key, value)?, mark })
     };
-    object.annotations().into_iter().flatten().filter_map(read).collect()
-}
-
-/// The annotation of an application's recovery. It keeps the choice of the first run, so that a second one finishes the same goal.
-#[derive(Serialize, Deserialize)]
-pub struct ApplicationMark {
-    pub id: String,
-    pub command: String,
-    /// The revision and the time of the state with the objects. `None` for the present ones.
-    pub state: Option<(u64, Timestamp)>,
-    pub data: DataTarget,
-}
-
-impl ApplicationMark {
-    pub fn read(namespace: &Value, name: &ObjectName) -> Option<Self> {
-        serde_json::from_str(annotation(namespace, &name.recovery_mark())).ok()
-    }
+    namespace.annotations().into_iter().flatten().filter_map(read).collect()
 }

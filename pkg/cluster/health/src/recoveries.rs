@@ -21,7 +21,7 @@ pub(crate) async fn unfinished_in_namespaces(client: &Client) -> kube::Result<Ve
     for namespace in Api::<Namespace>::all(client.clone()).list_metadata(&ListParams::default()).await? {
         let name = namespace.metadata.name.unwrap_or_default();
         for (key, value) in namespace.metadata.annotations.unwrap_or_default() {
-            if let Some(command) = unfinished::command_of(&name, &key, &value) {
+            if let Some(command) = unfinished::command_of(&key, &value) {
                 let way_out = format!("`{}`", unfinished::way_out(Some(&name)));
                 problems.push(unfinished_recovery(&format!("namespace/{name}"), &command, &way_out));
             }

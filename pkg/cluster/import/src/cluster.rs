@@ -11,7 +11,8 @@ use serde_json::Value;
 
 use crate::error::ImportError;
 
-const PAGE: u32 = 500;
+/// A parsed object takes ten times its size, and a CustomResourceDefinition can have a megabyte.
+const PAGE: u32 = 16;
 const REQUEST_LIMIT: Duration = Duration::from_secs(120);
 /// A command waits for a few things at a time, so it asks again instead of keeping watches.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -57,19 +58,31 @@ impl ClusterApi {
 
     /// The objects of a collection, each with its kind.
     pub async fn list(&self, path: &str) -> Result<Vec<Value>, ImportError> {
-        let mut pages = client::pages(&self.client, path, ListParams::default().limit(PAGE), Detail::Whole);
         let mut objects = Vec::new();
+        self.visit(path, ListParams::default(), Detail::Whole, &mut |object| objects.push(object)).await?;
+        Ok(objects)
+    }
+
+    /// The same, for a caller that keeps only a part of each object.
+    pub async fn visit(
+        &self,
+        path: &str,
+        selection: ListParams,
+        detail: Detail,
+        visit: &mut dyn FnMut(Value),
+    ) -> Result<(), ImportError> {
+        let mut pages = client::pages(&self.client, path, selection.limit(PAGE), detail);
         while let Some(mut page) = self.answer(pages.try_next()).await? {
             let kind = page.kind().strip_suffix("List").unwrap_or_default().to_owned();
             let Value::Array(items) = page["items"].take() else { continue };
-            objects.extend(items.into_iter().map(|mut object| {
+            for mut object in items {
                 if object["kind"].is_null() {
                     (object["apiVersion"], object["kind"]) = (page["apiVersion"].clone(), kind.as_str().into());
                 }
-                object
-            }));
+                visit(object);
+            }
         }
-        Ok(objects)
+        Ok(())
     }
 
     /// PATCH sends a merge patch.

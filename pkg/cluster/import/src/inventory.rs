@@ -2,7 +2,9 @@
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
+use client::Detail;
 use futures::future::LocalBoxFuture;
+use kube::api::ListParams;
 use kube::discovery::{ApiGroup, Discovery, verbs};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -28,11 +30,19 @@ impl ResourceType {
     /// The types whose objects can be copied, and Nodes.
     pub fn all(cluster: &ClusterApi) -> LocalBoxFuture<'_, Result<Vec<Self>, ImportError>> {
         Box::pin(async move {
-            let crds = cluster.list("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").await?;
-            let mut types = built_in_types(cluster, &crds).await?;
-            types.extend(crds.iter().filter_map(custom_type));
+            let mut custom = Vec::new();
+            let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+            let mut note = |definition: Value| custom.extend(custom_type(&definition));
+            cluster.visit(definitions, ListParams::default(), Detail::Whole, &mut note).await?;
+            let mut types = built_in_types(cluster, &custom).await?;
+            types.append(&mut custom);
             Ok(types)
         })
+    }
+
+    /// It is empty for the core group.
+    pub fn group(&self) -> &str {
+        self.api_version.split_once('/').map_or("", |(group, _)| group)
     }
 
     /// That of all namespaces for an empty one.
@@ -109,7 +119,7 @@ fn custom_type(crd: &Value) -> Option<ResourceType> {
 }
 
 /// Each type comes in its most stable version. The objects of aggregated APIs belong to their own servers.
-async fn built_in_types(cluster: &ClusterApi, crds: &[Value]) -> Result<Vec<ResourceType>, ImportError> {
+async fn built_in_types(cluster: &ClusterApi, custom: &[ResourceType]) -> Result<Vec<ResourceType>, ImportError> {
     let mut services = cluster.list("/apis/apiregistration.k8s.io/v1/apiservices").await?;
     services.retain(|service| service["spec"]["service"].is_object());
     let aggregated: Vec<_> = services.iter().map(|service| service.str_at("spec/group")).collect();
@@ -117,7 +127,7 @@ async fn built_in_types(cluster: &ClusterApi, crds: &[Value]) -> Result<Vec<Reso
 
     let mut types = Vec::new();
     for (resource, can) in discovery.groups().flat_map(ApiGroup::resources_by_stability) {
-        let is_custom = crds.iter().any(|crd| crd.name() == format!("{}.{}", resource.plural, resource.group));
+        let is_custom = custom.iter().any(|it| it.plural == resource.plural && it.group() == resource.group);
         let is_needed = resource.kind == "Node" || !export::is_transient(&resource.kind);
         if can.supports_operation(verbs::LIST) && can.supports_operation(verbs::CREATE) && is_needed && !is_custom {
             types.push(ResourceType::built_in(&resource.api_version, &resource.plural));

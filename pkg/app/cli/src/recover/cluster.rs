@@ -17,15 +17,14 @@ use k8s_openapi::api::core::v1::Node;
 use membership::reset::describe_aside;
 use recovery::effects::journal::RecoveryJournal;
 use recovery::effects::machines::{self, OtherServers};
-use recovery::facts::backups::{live_mismatches, mismatches_in_state};
 use recovery::facts::{states, volumes};
 use recovery::plan::data::id_at;
-use recovery::{RecoveryError, RunningCluster, effects};
+use recovery::{RecoveryError, RunningCluster};
 
 use super::request::RecoveryRequest;
-use super::running::ask_and_fill;
+use super::running::{self, ask_and_fill, plan_missing};
 use super::{report, service};
-use crate::coverage::{objects_in, report_workloads};
+use crate::coverage::objects_in;
 use crate::local_service::LocalService;
 use crate::snapshot::source::SnapshotSource;
 use crate::snapshot::volume_drill::VolumeDrill;
@@ -45,7 +44,8 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     server.check_settings()?;
     server.check_can_stop()?;
 
-    let mut found = request.named_state(format!("coracle recover {}", request.goal()).trim_end()).await?;
+    let mut found =
+        request.named_state(format!("coracle recover {}", request.goal()).trim_end(), backup::ALL_KEYS).await?;
     crate::snapshot::revocations::keep(&mut found, &request.options.source).await;
     let keys = request.context.secret_keys(&found.archive)?;
     if let Some(key) = export::unreadable(&found.archive.state, keys.clone()).first() {
@@ -82,7 +82,6 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     print_fate(&others, old.is_some());
     print_rest(request, &server, &journal);
     print_gaps(request, &found.archive, &keys, Coverage::of(&objects)).await;
-    report::name_mismatches(mismatches_in_state(&request.context, &found.archive, &plan.promised).await);
     report::print_refusals(&plan);
     if !request.confirm()? {
         return Ok(plan.check_refusals()?);
@@ -97,7 +96,8 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     server.stop().await.context(AGAIN)?;
     found.replaces = ended_timelines(request, found.replaces.take(), replaced).await;
     journal.restored = replace_store(request, &server, &settings, found).context(AGAIN)?;
-    complete(request, &server, journal).await.context(AGAIN)
+    let (running, journal) = complete(request, &server, journal).await.context(AGAIN)?;
+    finish(request, &running, journal).await
 }
 
 async fn print_gaps(request: &RecoveryRequest, archive: &Archive, keys: &pki::SecretKeys, mut coverage: Coverage) {
@@ -185,6 +185,11 @@ fn print_rest(request: &RecoveryRequest, server: &LocalService, journal: &Recove
         }
         None => println!("If a node still has newer data, the PVC gets that instead."),
     }
+    if !journal.promised.is_empty() && !request.keeps_objects() {
+        println!(
+            "An application whose data comes from a backup gets the objects of that backup, unless you give --to latest."
+        );
+    }
 }
 
 /// The keys that the server lacks to go on as the cluster of `archive`.
@@ -246,14 +251,18 @@ pub async fn resume(request: &RecoveryRequest, journal: RecoveryJournal) -> anyh
     if journal.old_nodes.is_none()
         && let Ok(running) = request.connect().await
     {
-        let plan = volumes::plan_cluster(&request.context, &running, &journal.id, request.time()).await?;
+        let plan = plan_missing(request, &running, &journal.id).await?;
         ask_and_fill(request, &running, &plan).await?;
         return if request.options.dry_run { Ok(()) } else { finish(request, &running, journal).await };
     }
 
     let server = LocalService::find(request)?;
     print_rest(request, &server, &journal);
-    if request.confirm()? { complete(request, &server, journal).await.context(AGAIN) } else { Ok(()) }
+    if !request.confirm()? {
+        return Ok(());
+    }
+    let (running, journal) = complete(request, &server, journal).await.context(AGAIN)?;
+    finish(request, &running, journal).await
 }
 
 /// Starts the restored server, and gives the claims the promised data.
@@ -261,7 +270,7 @@ async fn complete(
     request: &RecoveryRequest,
     server: &LocalService,
     mut journal: RecoveryJournal,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<(RunningCluster, RecoveryJournal)> {
     journal.save(request.data_dir())?;
     let running = server.start(request, journal.was_blank).await?;
     ensure!(Some(running.id) == journal.restored, "--kubeconfig names another cluster than the restored one");
@@ -270,23 +279,22 @@ async fn complete(
     machines::gather(&request.context, &running, &server.describe()?, &old_nodes, journal.was_blank).await?;
     journal.save(request.data_dir())?;
 
-    let plan = volumes::plan_cluster(&request.context, &running, &journal.id, request.time()).await?;
-    report::print_refusals(&plan);
-    plan.check_keeps(&journal.promised, request.time())?;
-    effects::data::run(&request.context, &running.client, &plan).await?;
-    finish(request, &running, journal).await
+    let plan = plan_missing(request, &running, &journal.id).await?;
+    report::print_objects_of_data(&plan);
+    report::print_refusals(&plan.data);
+    plan.data.check_keeps(&journal.promised, request.time())?;
+    plan.run(&request.context, &running).await?;
+    // A workload that came after the backup of its application is gone, or stays stopped.
+    journal.ran.retain(|workload| plan.undos.iter().all(|undo| undo.objects.starts(workload)));
+    Ok((running, journal))
 }
 
+/// The status goes on naming the workloads that do not run, so the journal ends in any case.
 async fn finish(request: &RecoveryRequest, running: &RunningCluster, journal: RecoveryJournal) -> anyhow::Result<()> {
     report::until_interrupted(async {
-        let stranded = report_workloads(&running.client, &journal.ran).await?;
-        let restored = volumes::restored_by(running, &journal.id).await?;
-        report::name_mismatches(live_mismatches(&request.context, running, &restored).await);
+        let outcome = running::finish(running, &journal.ran, true).await;
         journal.end(request.data_dir())?;
-
-        let noun = if running.servers.rehearsal { "rehearsal" } else { "recovery" };
-        println!("The {noun} is complete{}.", if stranded == 0 { "" } else { ", except for the workloads above" });
-        Ok(())
+        outcome
     })
     .await
 }

@@ -11,7 +11,10 @@ use anyhow::{Context as _, bail, ensure};
 use backup::rehearsal;
 use config::recover::RecoverOptions;
 use futures::future::LocalBoxFuture;
+use recovery::RunningCluster;
 use recovery::effects::journal::RecoveryJournal;
+use recovery::plan::objects::{NAMESPACE, ObjectName};
+use volume_api::volume_operation::VolumeOperation;
 
 pub use self::report::TerminalObserver;
 pub(crate) use self::report::print_promises;
@@ -25,49 +28,73 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
         if running.as_ref().is_err_and(is_permission_denied) {
             bail!("permission denied: run this command as root, for example with sudo");
         }
-        if let Some((name, others)) = request.applications.split_first() {
+        if let Some(name) = request.applications.first() {
             let running = running.with_context(|| format!("{name} needs a running cluster"))?;
-            return running::application(&request, &running, name, others).await;
+            return running::in_namespace(&request, &running, request.applications.clone()).await;
         }
         if let Some(name) = &options.namespace {
             let running = running.context("--namespace needs a running cluster")?;
             if request.gives_up() {
                 return give_up::in_namespace(&request, &running, name).await;
             }
-            return running::namespace(&request, &running, name).await;
+            return running::in_namespace(&request, &running, vec![ObjectName::new("", NAMESPACE, name)]).await;
         }
         if request.gives_up() {
             return give_up::of_cluster(&request);
         }
-
-        if options.rehearsal {
-            ensure!(
-                running.as_ref().map_or(true, |running| running.servers.rehearsal)
-                    && service::is_spare(request.data_dir())?,
-                "--rehearsal needs a spare machine, but this one belongs to a cluster"
-            );
-        }
-        if let Some(journal) = RecoveryJournal::unfinished(request.data_dir(), &request.goal())? {
-            return cluster::resume(&request, journal).await;
-        }
-
-        let names_a_state = request.time().is_some() || options.source.file.is_some() || options.source.line.is_some();
-        match running {
-            Ok(running) if !names_a_state => running::fill(&request, &running).await,
-            Ok(running) if request.chooses(running.id) => running::keep(&request, &running).await,
-            Err(error) if !names_a_state && options.source.to.is_none() && !service::is_blank(request.data_dir()) => {
-                ensure!(
-                    request.servers().await.is_err(),
-                    "{error:#}; `coracle status` says why. If most servers are lost for good, run `coracle server --cluster-reset`"
-                );
-                bail!("{error:#}. Start the server, or give --to latest to replace its data with the newest backup")
-            }
-            _ if !options.rehearsal && rehearsal::is_marked(request.data_dir()) => {
-                bail!("this machine has the data of a rehearsal; give --rehearsal, or recover on a blank machine")
-            }
-            running => cluster::restore(&request, running.ok()).await,
-        }
+        in_cluster(&request, running).await
     })
+}
+
+/// Takes operations that another command has put together through the same plan, checks and ending.
+pub(crate) async fn run_operations(options: RecoverOptions, wanted: Vec<VolumeOperation>) -> anyhow::Result<()> {
+    let request = RecoveryRequest::open(options)?;
+    running::operations(&request, &request.connect().await?, &wanted).await
+}
+
+/// The store is replaced only if the argument names its successor.
+async fn in_cluster(request: &RecoveryRequest, running: anyhow::Result<RunningCluster>) -> anyhow::Result<()> {
+    let options = &request.options;
+    if options.rehearsal {
+        ensure!(
+            running.as_ref().map_or(true, |running| running.servers.rehearsal)
+                && service::is_spare(request.data_dir())?,
+            "--rehearsal needs a spare machine, but this one belongs to a cluster"
+        );
+    }
+    if let Some(journal) = RecoveryJournal::unfinished(request.data_dir(), &request.goal())? {
+        return cluster::resume(request, journal).await;
+    }
+
+    let names_a_state = request.time().is_some() || options.source.file.is_some() || options.source.line.is_some();
+    let is_blank = service::is_blank(request.data_dir());
+    match running {
+        Ok(running) if !names_a_state => running::fill(request, &running).await,
+        Ok(running) if request.chooses(running.id) => running::keep(request, &running).await,
+        Ok(_) if !options.names_a_store && options.source.file.is_none() => bail!(
+            "this would take all objects of the cluster back. For that, give the recovery file or the directory of the \
+             backups as the argument: `{}`. For one namespace, give -n",
+            request.whole_cluster_command()
+        ),
+        Err(error) if !is_blank && request.servers().await.is_ok() && !names_a_state && options.source.to.is_none() => {
+            bail!(
+                "{error:#}; `coracle status` says why. If most servers are lost for good, run `coracle server --cluster-reset`"
+            )
+        }
+        Err(error) if !is_blank && !names_a_state && options.source.to.is_none() => bail!(
+            "{error:#}. Start the server, or replace its data with the newest backup: `{} --to latest`",
+            request.whole_cluster_command()
+        ),
+        Err(error) if !options.names_a_store && options.source.file.is_none() => bail!(
+            "{error:#}. To restore a whole cluster on this machine, give the recovery file or the directory of the \
+             backups as the argument: `{}`",
+            request.whole_cluster_command()
+        ),
+        _ if !options.rehearsal && rehearsal::is_marked(request.data_dir()) => {
+            bail!("this machine has the data of a rehearsal; give --rehearsal, or recover on a blank machine")
+        }
+        running => cluster::restore(request, running.ok()).await,
+    }
 }
 
 /// Such a user cannot tell whether the server runs, and must not be advised to replace its data.

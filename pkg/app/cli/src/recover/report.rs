@@ -5,15 +5,12 @@ use async_trait::async_trait;
 use client::{Cached as _, Client};
 use jiff::Timestamp;
 use offsite::timelines::BackupTimeline;
-use recovery::facts::states::describe_time;
-use recovery::plan::choice::{UndoOrigin, VersionRow};
 use recovery::plan::data::{DataPlan, DataTarget};
-use recovery::plan::history::{ChangeHistory, ChangeKind};
-use recovery::plan::mismatch::Mismatch;
-use recovery::plan::objects::{NAMESPACE, ObjectName, listed};
+use recovery::plan::deletions::Deletion;
+use recovery::plan::objects::ObjectName;
 use recovery::plan::promise::{PromisedData, writes_since};
 use recovery::plan::writes::ObjectAction;
-use recovery::{RecoveryError, RecoveryObserver, Undo};
+use recovery::{BackupList, MissingData, RecoveryError, RecoveryObserver, Undo};
 use volume_api::volume_operation::{DataSource, NoController, OperationStep, VolumeOperation};
 use volume_plan::Refusal;
 
@@ -67,52 +64,28 @@ fn print_end(operation: &VolumeOperation) {
     }
 }
 
-/// Prints the list from which the user can choose with `command`.
-pub fn print_rows(rows: &[VersionRow], command: &str) {
-    if rows.is_empty() {
-        return;
-    }
-
+/// Prints the list from which the user can pick, and returns whether it has a row.
+pub fn print_backups(BackupList { rows, helm_rollbacks }: &BackupList) -> bool {
     let now = Timestamp::now();
     let or_dash = |text: &String| if text.is_empty() { "-".to_owned() } else { text.clone() };
     let cells = rows.iter().map(|row| {
-        let loss = row.data_time.map_or("no data".to_owned(), |time| writes_since(time, now));
+        let loss = writes_since(row.time, now);
         [row.id.clone(), format(row.time), or_dash(&row.revisions), or_dash(&row.images), loss, row.note.clone()]
     });
-    print_table(["VERSION", "TIME", "REVISION", "IMAGES", "LOSES", "NOTE"], cells);
-    println!("To choose a row: {} --version VERSION\n", printable(command));
+    match rows.is_empty() {
+        true => println!("No backup has this application."),
+        false => print_table(["VERSION", "TIME", "REVISION", "IMAGES", "LOSES", "NOTE"], cells),
+    }
+    for command in helm_rollbacks {
+        println!("If the data is fine, `{}` sets only the objects back, and loses nothing.", printable(command));
+    }
+    !rows.is_empty()
 }
 
-fn print_origin(undo: &Undo) {
-    let application = &undo.goal.application;
-    let name = &application.name;
-    let subject = match name.kind.as_str() {
-        NAMESPACE => format!("The namespace {}", name.name),
-        _ => format!("In the namespace {}, {}", name.namespace, printable(&listed(application.names()))),
-    };
-    let returns = if application.others.is_empty() { "returns" } else { "return" };
-    let state = describe_time(undo.goal.time);
-    match &undo.origin {
-        UndoOrigin::State(state) => println!("{subject} {returns} from {state}."),
-        UndoOrigin::Change(change) => println!("{subject} {returns} from {state}, just before this change ({change})."),
-        UndoOrigin::Backup(id, None) => println!("{subject} {returns} from {state}: the backup {id}."),
-        UndoOrigin::Backup(id, Some(change)) => {
-            println!("{subject} {returns} from {state}: the backup {id}, the last one before this change ({change}).")
-        }
-        UndoOrigin::Present | UndoOrigin::Recovered => match &undo.goal.copied_from {
-            Some(original) => println!("{subject} will be a copy of what runs now in {original}."),
-            None => return,
-        },
+fn print_objects(undo: &Undo) {
+    for origin in &undo.origins {
+        println!("{}", printable(origin));
     }
-
-    let version = application.describe_version();
-    if name.kind != NAMESPACE && !version.is_empty() {
-        println!("It will run {}.", printable(&version));
-    }
-}
-
-pub fn print_undo(undo: &Undo) {
-    print_origin(undo);
     for (action, is_recreated, heading) in [
         (ObjectAction::Create, None, "These objects are created:"),
         (ObjectAction::SetBack, Some(false), "These objects are set back:"),
@@ -123,7 +96,7 @@ pub fn print_undo(undo: &Undo) {
         ),
         (ObjectAction::Delete, None, "These objects came with a later revision, and are deleted:"),
         (ObjectAction::Leave, None, "These objects have changed since, and stay:"),
-        (ObjectAction::Hold, None, "These workloads stop until their data is back:"),
+        (ObjectAction::Hold, None, "These workloads stop until their objects and data are back:"),
         (
             ObjectAction::Stop,
             None,
@@ -138,6 +111,34 @@ pub fn print_undo(undo: &Undo) {
         }
     }
 
+    for workload in &undo.objects.restarted {
+        println!("The pods of the {} restart.", printable(&import::describe(&workload.body)));
+    }
+}
+
+/// `moment` is the time to which the data should go back.
+pub fn print_missing(plan: &MissingData, moment: Option<Timestamp>) {
+    print_objects_of_data(plan);
+    print_promises(&plan.data.promised, false);
+    warn_of_exceptions(&plan.data.promised, moment);
+    print_refusals(&plan.data);
+}
+
+pub fn print_objects_of_data(plan: &MissingData) {
+    for undo in &plan.undos {
+        print_objects(undo);
+        print_notes(undo);
+    }
+    if !plan.undos.is_empty() {
+        println!("With --to latest, the objects stay as they are.");
+    }
+    for note in &plan.notes {
+        eprintln!("note: {}", printable(note));
+    }
+}
+
+pub fn print_undo(undo: &Undo) {
+    print_objects(undo);
     print_promises(&undo.data.promised, false);
     if undo.data.replaces_data() {
         println!("The data that is replaced is set aside, as another version.");
@@ -153,28 +154,14 @@ pub fn print_notes(undo: &Undo) {
     for gap in &undo.gaps {
         eprintln!("warning: not covered by backups: {}", printable(&gap.message));
     }
-    for claim in &undo.data.left_out {
-        eprintln!(
-            "warning: {claim} shares a pod with a recovered PVC, and keeps its later data. To take both back, name their workload with --to TIME"
-        );
-    }
     if let DataTarget::Before(moment) = undo.goal.data {
         warn_of_exceptions(&undo.data.promised, Some(moment));
     }
-    warn_of_mismatches(&undo.mismatches);
-}
-
-pub fn warn_of_mismatches(mismatches: &[Mismatch]) {
-    for mismatch in mismatches {
-        eprintln!("warning: {}", printable(&mismatch.to_string()));
-    }
-}
-
-/// After a loss, a failure of the comparison must not keep the data from returning.
-pub fn name_mismatches(found: Result<Vec<Mismatch>, RecoveryError>) {
-    match found {
-        Ok(mismatches) => warn_of_mismatches(&mismatches),
-        Err(error) => eprintln!("warning: cannot check whether the applications fit their data: {error}"),
+    if let DataTarget::Backup(instants) = &undo.goal.data {
+        let is_outside = |data: &&PromisedData| data.key().is_some_and(|claim| !instants.contains_key(&*claim.name));
+        for data in undo.data.promised.iter().filter(is_outside) {
+            eprintln!("warning: {} does not go back, because it gets no backups", data.claim);
+        }
     }
 }
 
@@ -215,33 +202,24 @@ pub fn print_refusals(plan: &DataPlan) {
 }
 
 /// `flags` end each command.
-pub fn print_changes(history: &ChangeHistory, flags: &str) {
-    let since = format(history.since.unwrap_or(history.reached.time));
-    let mut changes = history.undo_commands();
-    let count = changes.len();
-    if count == 0 {
-        println!("No deletion or change since {since} is left to undo.");
+pub fn print_deletions(deletions: &[Deletion], flags: &str) {
+    if deletions.is_empty() {
+        println!("No recent deletion is known.");
         return;
     }
-
-    while changes.len() > ROWS_MAX {
-        let oldest_edit = changes.iter().rposition(|(change, _)| change.kind == ChangeKind::Edited);
-        changes.remove(oldest_edit.unwrap_or(changes.len() - 1));
-    }
-    println!("Deletions and changes since {since}:");
-    let rows = changes.into_iter().map(|(change, command)| {
-        [format(change.time), change.before.name.to_string(), change.summary(), command + flags]
+    let rows = deletions.iter().take(ROWS_MAX).map(|Deletion { name, after, emptied }| {
+        let what = emptied.as_ref().map_or_else(|| name.to_string(), |claim| format!("the data of {claim}"));
+        [format(*after), what, name.command() + flags]
     });
-    print_table(["AFTER", "APPLICATION", "CHANGE", "TO UNDO IT"], rows);
-    if count > ROWS_MAX {
-        println!(
-            "{} more are not shown. `coracle recover -n NAME --dry-run` looks at one namespace.",
-            count - ROWS_MAX
-        );
+    print_table(["DELETED AFTER", "WHAT", "TO GET IT BACK"], rows);
+    if deletions.len() > ROWS_MAX {
+        let more = deletions.len() - ROWS_MAX;
+        println!("{more} more are not shown. `coracle recover -n NAME --dry-run` looks at one namespace.");
     }
 }
 
-pub fn print_clusters(all: &[&BackupTimeline], own: u64, flags: &str) {
+/// `file` is the recovery file, as a word for the shell.
+pub fn print_clusters(all: &[&BackupTimeline], own: u64, file: &str) {
     let row = |timeline: &&BackupTimeline| {
         let effect = if timeline.id.0 == own { "keeps this cluster" } else { "replaces this cluster" };
         let servers = Vec::from_iter(timeline.nodes.iter().map(String::as_str)).join(",");
@@ -249,7 +227,7 @@ pub fn print_clusters(all: &[&BackupTimeline], own: u64, flags: &str) {
             servers,
             format(timeline.last_write()),
             effect.to_owned(),
-            format!("coracle recover --version {}{flags}", timeline.id),
+            format!("coracle recover {file} --version {}", timeline.id),
         ]
     };
     print_table(["SERVERS", "LAST WRITE", "EFFECT", "COMMAND"], all.iter().map(row));

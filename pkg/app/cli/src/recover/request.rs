@@ -8,8 +8,8 @@ use admin_api::paths::{SERVERS_PATH, SNAPSHOTS_PATH};
 use admin_api::servers::ServerList;
 use admin_api::snapshots::SnapshotList;
 use anyhow::{Context as _, bail, ensure};
-use backup::Archive;
 use backup::replay::MissingHistory;
+use backup::{Archive, KeyFilter};
 use backup_coverage::unfinished::CURRENT;
 use clap::error::ErrorKind;
 use client::raw;
@@ -26,13 +26,16 @@ use recovery::{RecoveryContext, RunningCluster};
 
 use super::report::TerminalObserver;
 use super::service;
-use crate::snapshot::source::{SnapshotSource, open_bucket, read_and_warn};
+use crate::snapshot::source::{SnapshotSource, open_bucket, read_part_and_warn};
 use crate::{admin, set_aside};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// A word that is no file is more often a mistake than the name of a snapshot.
 const OTHER_WORDS: &str =
     "give an application as `-n NAMESPACE release/NAME`, the recovery file by its path, and no name for a lost node";
+
+const ONE_CLAIM: &str =
+    "--as, --node and --salvage need one PVC, as in: coracle recover -n shop pvc/data --as data-old";
 
 pub struct RecoveryRequest {
     pub options: RecoverOptions,
@@ -68,6 +71,9 @@ fn take_applications(options: &mut RecoverOptions) -> Result<Vec<ObjectName>, &'
         return Ok(applications);
     }
 
+    if options.new_claim.is_some() || options.node.is_some() || options.salvage {
+        return Err(ONE_CLAIM);
+    }
     if options.into.is_some() {
         return Err("--into needs an application, as in: coracle recover -n shop release/wiki --into trial");
     }
@@ -89,12 +95,12 @@ fn check_flags_of_applications(options: &RecoverOptions, names: &[ObjectName]) -
     let to = options.source.to;
     if options.rehearsal {
         Err("--rehearsal takes the whole cluster; --into NAMESPACE tries one application")
-    } else if to.is_some_and(|to| to.0.is_none()) {
-        Err("an application needs no --to latest; leave it out, or give a time")
     } else if to.is_some() && options.version.is_some() {
         Err("give either --to or --version")
-    } else if options.version.is_some() && names.len() > 1 && names.iter().all(|name| name.kind == CLAIM) {
-        Err("a version belongs to one PVC; name the workload to take all its PVCs back, or give --to TIME")
+    } else if (options.new_claim.is_some() || options.node.is_some() || options.salvage)
+        && !matches!(names, [only] if only.kind == CLAIM)
+    {
+        Err(ONE_CLAIM)
     } else {
         Ok(())
     }
@@ -160,6 +166,29 @@ impl RecoveryRequest {
             && self.context.timeline == Some(TimelineId(cluster))
     }
 
+    /// Whether data from a backup keeps the objects that the cluster has, or that the user has picked.
+    pub fn keeps_objects(&self) -> bool {
+        self.options.source.to.is_some()
+    }
+
+    /// The command that restores the whole cluster with the same flags.
+    pub fn whole_cluster_command(&self) -> String {
+        let source = match (&self.options.source.recovery_key, &self.context.bucket) {
+            (Some(file), _) => file.to_string_lossy(),
+            (None, Some(_)) => "recovery.key".into(),
+            (None, None) => self.context.snapshots.to_string_lossy(),
+        };
+        let latest = self.options.source.to.filter(|to| to.0.is_none()).map_or("", |_| "--to latest");
+        let words = [
+            "coracle recover",
+            &shell_word(&source),
+            &self.goal(),
+            latest,
+            if self.options.rehearsal { "--rehearsal" } else { "" },
+        ];
+        Vec::from_iter(words.into_iter().filter(|word| !word.is_empty())).join(" ")
+    }
+
     /// The end of a printed command that needs the same key as this one.
     pub fn key_flag(&self) -> String {
         let file = self.options.source.recovery_key.as_ref();
@@ -167,7 +196,7 @@ impl RecoveryRequest {
     }
 
     /// The state that the flags name, or the newest one.
-    pub async fn named_state(&self, command: &str) -> anyhow::Result<SnapshotSource> {
+    pub async fn named_state(&self, command: &str, filter: KeyFilter<'_>) -> anyhow::Result<SnapshotSource> {
         let directory = &self.context.snapshots;
         let mut source = self.options.source.clone();
         source.file = source.file.map(|word| set_aside::find(self.data_dir(), &word).unwrap_or(word));
@@ -178,19 +207,20 @@ impl RecoveryRequest {
             let is_early_enough = |archive: &Archive| {
                 self.time().is_none_or(|time| archive.header.created.cast_signed() < time.as_second())
             };
-            let Some(SavedState { path, archive }) = states::newest_local(&self.context, 0, &is_early_enough)? else {
+            let Some(SavedState { path, archive }) = states::newest_local(&self.context, 0, filter, &is_early_enough)?
+            else {
                 bail!("{} has no such snapshot, and no bucket is set. {}", directory.display(), key_advice(command));
             };
             return Ok(SnapshotSource { path, archive, replaces: None });
         }
 
-        let found = read_and_warn(&source, directory).await;
+        let found = read_part_and_warn(&source, directory, filter).await;
         if let Err(error) = &found
             && let Some(offsite::Error::Missing(MissingHistory::Ended(end))) = error.downcast_ref()
         {
             eprintln!("warning: the bucket's last state before that time is of {end:.0}");
             source.to = Some(RestorePoint(Some(*end)));
-            return read_and_warn(&source, directory).await;
+            return read_part_and_warn(&source, directory, filter).await;
         }
         match (&source.file, &self.options.namespace) {
             (Some(file), Some(_)) if !file.exists() => found.context(

@@ -1,252 +1,245 @@
 //! The recoveries that keep the store: of an application, of a namespace, and of missing data.
 
 use anyhow::{Context as _, anyhow, bail};
+use backup_coverage::RunningWorkload;
 use backup_coverage::unfinished::way_out;
+use component_base::programs::shell_word;
 use config::volumes::BackupPlaceOptions;
 use jiff::Timestamp;
 use offsite::timelines::TimelineId;
-use recovery::facts::backups::live_mismatches;
+use recovery::facts::objects::NamespacePart;
 use recovery::facts::states::SavedState;
-use recovery::facts::{history, objects, volumes};
-use recovery::plan::choice::UndoOrigin;
-use recovery::plan::data::{DataPlan, id_at};
-use recovery::plan::history::{ChangeHistory, ChangeScope};
-use recovery::plan::objects::{ObjectName, listed};
-use recovery::{NamespaceSource, RecoveryError, RunningCluster, Undo, UndoRequest, effects};
+use recovery::facts::{deletions, volumes};
+use recovery::plan::data::{DataPlacement, DataPlan, id_at};
+use recovery::plan::objects::{NAMESPACE, ObjectName, command_for, listed};
+use recovery::{BackupList, MissingData, RecoveryError, RunningCluster, Undo, UndoRequest, Wanted, effects};
+use volume_api::volume_operation::VolumeOperation;
 
 use super::report;
 use super::request::{RecoveryRequest, key_advice};
-use crate::coverage::report_workloads;
+use crate::coverage::await_workloads;
 use crate::output::printable;
+use crate::question;
 use crate::snapshot::source::{SnapshotSource, require_bucket};
 use crate::volume::versions::VersionList;
 
-pub async fn application(
+/// `names` are a namespace, or applications of one.
+pub async fn in_namespace(
     request: &RecoveryRequest,
     running: &RunningCluster,
-    name: &ObjectName,
-    others: &[ObjectName],
+    names: Vec<ObjectName>,
 ) -> anyhow::Result<()> {
-    let mut wanted = UndoRequest {
-        others: others.to_vec(),
-        moment: request.time(),
-        version: request.options.version.clone(),
-        into: request.options.into.clone().filter(|namespace| *namespace != name.namespace),
-        ..UndoRequest::of(name.clone())
-    };
-    let command = wanted.command();
-    if wanted.moment.is_some() && !wanted.is_only_data() {
-        wanted.state = Some(named_state(request, &command).await?);
-    }
-
-    let planned = Undo::of_application(&request.context, running, &wanted).await;
-    let undo = planned.map_err(|error| with_advice(request, error, &command))?;
-    report::print_rows(&undo.rows, &command);
+    let mut wanted = undo_request(request, running, names).await?;
+    let mut undo = plan(request, running, &wanted).await?;
     if !undo.has_work() && undo.data.refusals.is_empty() {
-        return explain_no_work(request, running, &undo, &command).await;
+        if let Some(command) = undo.other_unfinished {
+            bail!(RecoveryError::OtherUndo { namespace: wanted.namespace().to_owned(), command });
+        }
+        let Some(id) = explain_no_work(request, running, &wanted, &undo).await? else { return Ok(()) };
+        wanted.wanted = Wanted::Version(id);
+        undo = plan(request, running, &wanted).await?;
     }
 
     report::print_undo(&undo);
-    if request.context.lacks_key() && !wanted.is_only_data() && matches!(undo.origin, UndoOrigin::Change(_)) {
-        eprintln!(
-            "warning: that state is of a snapshot or a backup, and may lack later changes. If you recover it now, you will \
-             need --to TIME to get them back. {}",
-            key_advice(&command)
-        );
+    if request.context.lacks_key() && undo.is_from_snapshot_or_backup() && matches!(wanted.wanted, Wanted::Missing) {
+        eprintln!("note: the objects may lack their last changes. {}", key_advice(&wanted.command()));
     }
     if wanted.is_only_data() && !undo.data.refusals.is_empty() {
-        print_versions(request, running, &undo).await?;
+        print_versions(request, running, &wanted).await?;
     }
-    ask_and_undo(request, running, &undo).await
-}
-
-async fn explain_no_work(
-    request: &RecoveryRequest,
-    running: &RunningCluster,
-    undo: &Undo,
-    command: &str,
-) -> anyhow::Result<()> {
-    let application = &undo.goal.application;
-    let name = listed(application.names());
-    report::print_notes(undo);
-    let other_goals = match undo.rows.is_empty() {
-        true => "--to TIME goes back to a point in time.",
-        false => "To go back, choose a row above with --version, or a point in time with --to.",
-    };
-    match undo.origin {
-        _ if application.is_only_data() => println!("{name} keeps its data."),
-        UndoOrigin::Recovered => {
-            println!("{name} has not changed since its recovery. {other_goals}");
-            return Ok(());
-        }
-        UndoOrigin::Present if request.context.lacks_key() => {
-            bail!("this machine's snapshots and the backups show no recent change of {name}. {}", key_advice(command));
-        }
-        UndoOrigin::Present => println!("{name} has no recent change to undo. {other_goals}"),
-        UndoOrigin::State(_) | UndoOrigin::Change(_) | UndoOrigin::Backup(..) => {
-            println!("{name} is as it was in that state.")
-        }
-    }
-    print_versions(request, running, undo).await
-}
-
-async fn print_versions(request: &RecoveryRequest, running: &RunningCluster, undo: &Undo) -> anyhow::Result<()> {
-    let place = BackupPlaceOptions {
-        data_dir: request.data_dir().to_owned(),
-        snapshot_dir: Some(request.context.snapshots.clone()),
-        bucket: request.options.source.bucket.clone(),
-    };
-    for claim in undo.objects.claims.iter().map(|claim| claim.source()) {
-        VersionList::read(&running.client, &place, Some(&claim.namespace), Some(&claim.name)).await?.print();
-    }
-    Ok(())
-}
-
-pub async fn namespace(request: &RecoveryRequest, running: &RunningCluster, name: &str) -> anyhow::Result<()> {
-    let context = &request.context;
-    let goal = request.goal();
-    let command = format!("coracle recover -n {name} {goal}").trim_end().to_owned();
-    let source = match (request.backup_of_namespace(), request.time(), &request.options.source.file) {
-        (Some(id), ..) => NamespaceSource::Backup(id.to_owned()),
-        (_, Some(time), _) => NamespaceSource::Moment(named_state(request, &command).await?, time),
-        (_, _, Some(_)) => NamespaceSource::Snapshot(named_state(request, &command).await?),
-        (None, None, None) => NamespaceSource::Newest,
-    };
-    let names_a_state = !matches!(source, NamespaceSource::Newest);
-
-    let undo = match Undo::of_namespace(context, running, name, source, &goal).await {
-        Err(error @ RecoveryError::YoungNamespace(_)) => {
-            return if undo_last_deletion(request, running, name).await? { Ok(()) } else { Err(error.into()) };
-        }
-        planned => planned.map_err(|error| with_advice(request, error, &command))?,
-    };
-    if !undo.has_work() && undo.data.refusals.is_empty() {
-        if names_a_state || !undo_last_deletion(request, running, name).await? {
-            if let Some(command) = undo.other_unfinished {
-                bail!(RecoveryError::OtherUndo { namespace: name.to_owned(), command });
-            }
-            report::print_undo(&undo);
-            println!("Nothing of that state is missing.");
-        }
-        return Ok(());
-    }
-
-    report::print_undo(&undo);
-    if let Some(time) = request.time() {
-        eprintln!(
-            "note: this takes the whole namespace back. For one application: coracle recover -n {name} deployment/NAME --to {time}"
-        );
-    } else if context.lacks_key() && !names_a_state {
-        eprintln!("note: the objects come from this machine's snapshots. {}", key_advice(&command));
-    }
-    ask_and_undo(request, running, &undo).await
-}
-
-/// The newest snapshot may be later than the mistake. Lists the changes, and returns whether one of them was obviously meant.
-async fn undo_last_deletion(
-    request: &RecoveryRequest,
-    running: &RunningCluster,
-    namespace: &str,
-) -> anyhow::Result<bool> {
-    let command = format!("coracle recover -n {namespace}");
-    let history = list_changes(request, running, ChangeScope::Namespace(namespace.to_owned()), &command).await;
-    let Some(deleted) = history.as_ref().and_then(ChangeHistory::last_deletion) else { return Ok(false) };
-
-    let wanted = UndoRequest::of(deleted.before.name.clone());
-    let undo = Undo::of_application(&request.context, running, &wanted).await?;
-    report::print_undo(&undo);
-    ask_and_undo(request, running, &undo).await.map(|()| true)
-}
-
-async fn ask_and_undo(request: &RecoveryRequest, running: &RunningCluster, undo: &Undo) -> anyhow::Result<()> {
     undo.check().context("nothing was changed")?;
     if !request.confirm()? {
         return Ok(());
     }
 
     report::until_interrupted(async {
-        let outcome = undo.run(&request.context, running).await;
         let way_out = way_out(Some(undo.goal.application.namespace()));
-        let way_back = outcome
-            .context(format!("the recovery is not complete (the same command goes on, and `{way_out}` gives it up)"))?;
-        println!("The recovery is complete.");
-        if let Some(command) = way_back {
+        let advice = format!("the recovery is not complete (the same command goes on, and `{way_out}` gives it up)");
+        if let Some(command) = undo.run(&request.context, running).await.context(advice)? {
             println!("To take this back: {}", printable(&command));
         }
-        report_workloads(&running.client, &undo.ran).await?;
-        report::warn_of_mismatches(&undo.mismatches);
-        Ok(())
+        finish(running, &undo.ran, false).await
     })
     .await
 }
 
-async fn named_state(request: &RecoveryRequest, command: &str) -> anyhow::Result<SavedState> {
-    let SnapshotSource { path, archive, .. } = request.named_state(command).await?;
-    Ok(SavedState { path, archive })
+/// The one ending of all recoveries. `counts_earlier` is that of [`await_workloads`].
+pub async fn finish(running: &RunningCluster, ran: &[RunningWorkload], counts_earlier: bool) -> anyhow::Result<()> {
+    let noun = if running.servers.rehearsal { "rehearsal" } else { "recovery" };
+    await_workloads(&running.client, ran, counts_earlier)
+        .await
+        .with_context(|| format!("the {noun} is not complete"))?;
+    println!("The {noun} is complete.");
+    Ok(())
 }
 
-fn with_advice(request: &RecoveryRequest, error: RecoveryError, command: &str) -> anyhow::Error {
-    if error.lacks_history() && request.context.lacks_key() {
-        return anyhow!("{error}. {}", key_advice(command));
+async fn undo_request(
+    request: &RecoveryRequest,
+    running: &RunningCluster,
+    names: Vec<ObjectName>,
+) -> anyhow::Result<UndoRequest> {
+    let options = &request.options;
+    let mut wanted = UndoRequest::new(names, Wanted::Missing);
+    wanted.into = options.into.clone().filter(|namespace| namespace != wanted.namespace());
+    wanted.placement =
+        DataPlacement { new_claim: options.new_claim.clone(), node: options.node.clone(), salvage: options.salvage };
+
+    let command = format!("{} {}", command_for(&wanted.names), request.goal());
+    let state = async || {
+        let part = NamespacePart::new(&running.api, wanted.namespace()).await?;
+        let SnapshotSource { path, archive, .. } = request.named_state(&command, &|key| part.has(key)).await?;
+        anyhow::Ok(SavedState { path, archive })
+    };
+    wanted.wanted = match (request.backup_of_namespace(), request.time(), &options.source.file) {
+        (Some(id), ..) => Wanted::Version(id.to_owned()),
+        (_, Some(time), _) if wanted.is_only_data() => Wanted::Moment(time, None),
+        (_, Some(time), _) => Wanted::Moment(time, Some(state().await?)),
+        (_, _, Some(file)) => Wanted::Snapshot(file.display().to_string(), state().await?),
+        _ if request.keeps_objects() => Wanted::Latest,
+        _ => Wanted::Missing,
+    };
+    Ok(wanted)
+}
+
+async fn plan(request: &RecoveryRequest, running: &RunningCluster, wanted: &UndoRequest) -> anyhow::Result<Undo> {
+    Undo::plan(&request.context, running, wanted).await.map_err(|error| {
+        let needs_key = error.lacks_history() && request.context.lacks_key();
+        if needs_key { anyhow!("{error}. {}", key_advice(&wanted.command())) } else { error.into() }
+    })
+}
+
+/// Shows what else the user could mean. Returns the version that a person at the terminal picks.
+async fn explain_no_work(
+    request: &RecoveryRequest,
+    running: &RunningCluster,
+    wanted: &UndoRequest,
+    undo: &Undo,
+) -> anyhow::Result<Option<String>> {
+    let names = listed(&wanted.names);
+    if wanted.names[0].kind == NAMESPACE {
+        report::print_undo(undo);
+        println!("Nothing of that state is missing.");
+        list_deletions(request, running, Some(wanted.namespace())).await;
+        return Ok(None);
     }
-    error.into()
+    report::print_notes(undo);
+    if !matches!(wanted.wanted, Wanted::Missing | Wanted::Latest) {
+        println!("{} is as it was then.", printable(&names));
+        return Ok(None);
+    }
+
+    let command = command_for(&wanted.names);
+    let has_rows = match wanted.is_only_data() {
+        true => print_versions(request, running, wanted).await.map(|()| true)?,
+        false => report::print_backups(&BackupList::of(&request.context, running, wanted).await?),
+    };
+    let choice = if has_rows { format!("`{command} --version VERSION`, or ") } else { String::new() };
+    let advice = format!("{names} lacks nothing. To set it back, run {choice}`{command} --to TIME`");
+    if request.options.dry_run {
+        println!("{}.", printable(&advice));
+        return Ok(None);
+    }
+    let may_ask = has_rows && question::is_at_terminal();
+    let answer = may_ask.then(|| question::ask_for_text("Go back to which VERSION? (Enter cancels)")).flatten();
+    answer.filter(|id| !id.is_empty()).map(Some).with_context(|| format!("nothing was changed: {advice}"))
+}
+
+async fn print_versions(
+    request: &RecoveryRequest,
+    running: &RunningCluster,
+    wanted: &UndoRequest,
+) -> anyhow::Result<()> {
+    let place = BackupPlaceOptions {
+        data_dir: request.data_dir().to_owned(),
+        snapshot_dir: Some(request.context.snapshots.clone()),
+        bucket: request.options.source.bucket.clone(),
+    };
+    for claim in &wanted.names {
+        VersionList::read(&running.client, &place, Some(&claim.namespace), Some(&claim.name)).await?.print();
+    }
+    Ok(())
 }
 
 /// The list is an extra, so its failure is only a warning.
-async fn list_changes(
+async fn list_deletions(request: &RecoveryRequest, running: &RunningCluster, namespace: Option<&str>) {
+    match deletions::recent(&request.context, running, namespace).await {
+        Ok(deletions) => report::print_deletions(&deletions, &request.key_flag()),
+        Err(error) => eprintln!("warning: cannot list the recent deletions: {error}"),
+    }
+    if request.context.lacks_key() {
+        let command = namespace.map_or("coracle recover".to_owned(), |name| format!("coracle recover -n {name}"));
+        println!("This list comes from this machine's snapshots. {}", key_advice(&command));
+    }
+}
+
+/// Lists the recent deletions, and gives each claim that lacks its data the newest source.
+pub async fn fill(request: &RecoveryRequest, running: &RunningCluster) -> anyhow::Result<()> {
+    let plan = plan_missing(request, running, &id_at(Timestamp::now())).await?;
+    if !plan.has_work() && !running.servers.rehearsal {
+        name_other_clusters(request, running, plan.data.is_empty()).await?;
+    }
+    list_deletions(request, running, None).await;
+    match ask_and_fill(request, running, &plan).await? {
+        Some(ran) => report::until_interrupted(finish(running, &ran, false)).await,
+        None if request.options.dry_run => Ok(()),
+        None => await_workloads(&running.client, &[], true).await,
+    }
+}
+
+pub async fn plan_missing(
     request: &RecoveryRequest,
     running: &RunningCluster,
-    scope: ChangeScope,
-    command: &str,
-) -> Option<ChangeHistory> {
-    let context = &request.context;
-    let read = history::read_for_list(context, running, scope);
-    let history = read.await.inspect_err(|error| eprintln!("warning: cannot list the recent changes: {error}")).ok()?;
-
-    report::print_changes(&history, &request.key_flag());
-    if context.lacks_key() {
-        println!("This compares only this machine's snapshots. {}", key_advice(command));
+    id: &str,
+) -> anyhow::Result<MissingData> {
+    let data = volumes::plan_cluster(&request.context, running, id, request.time()).await?;
+    if request.keeps_objects() {
+        return Ok(MissingData::alone(data));
     }
-    Some(history)
+    let planned = MissingData::with_objects(&request.context, running, data).await;
+    planned.context("cannot plan the objects that fit the data (--to latest keeps the present ones)")
 }
 
-/// Gives each claim that lacks its data the newest source. If there is none, it lists what else can be recovered.
-pub async fn fill(request: &RecoveryRequest, running: &RunningCluster) -> anyhow::Result<()> {
-    let plan = volumes::plan_cluster(&request.context, running, &id_at(Timestamp::now()), None).await?;
-    if !plan.has_work() && !running.servers.rehearsal {
-        name_other_clusters(request, running, plan.is_empty()).await?;
-    }
-    ask_and_fill(request, running, &plan).await?;
-
-    if !plan.has_work() {
-        list_changes(request, running, ChangeScope::Cluster, "coracle recover").await;
-    }
-    if request.options.dry_run {
-        report::name_mismatches(live_mismatches(&request.context, running, &plan.promised).await);
-        return Ok(());
-    }
-    report::until_interrupted(async {
-        let users = objects::users_of(&request.context, &running.api, &plan.refilled()).await?;
-        report_workloads(&running.client, &users).await?;
-        report::name_mismatches(live_mismatches(&request.context, running, &plan.promised).await);
-        Ok(())
-    })
-    .await
-}
-
-pub async fn ask_and_fill(request: &RecoveryRequest, running: &RunningCluster, plan: &DataPlan) -> anyhow::Result<()> {
-    if !plan.has_work() && plan.refusals.is_empty() {
+/// Returns the workloads that should run, if it has changed anything.
+pub async fn ask_and_fill(
+    request: &RecoveryRequest,
+    running: &RunningCluster,
+    plan: &MissingData,
+) -> anyhow::Result<Option<Vec<RunningWorkload>>> {
+    if !plan.has_work() && plan.data.refusals.is_empty() {
         println!("No claim lacks its data.");
+        return Ok(None);
+    }
+    report::print_missing(plan, request.time());
+    if plan.has_work() && request.confirm()? {
+        return Ok(Some(plan.run(&request.context, running).await?));
+    }
+    Ok(plan.data.check_refusals().map(|()| None)?)
+}
+
+pub async fn operations(
+    request: &RecoveryRequest,
+    running: &RunningCluster,
+    wanted: &[VolumeOperation],
+) -> anyhow::Result<()> {
+    let id = id_at(Timestamp::now());
+    let plan = MissingData::alone(volumes::plan_operations(&request.context, running, &id, wanted).await?);
+    report::print_missing(&plan, None);
+    plan.data.check_refusals().context("nothing was changed")?;
+    if !plan.has_work() || !request.confirm()? {
         return Ok(());
     }
+    back_up_first(running, &plan.data, &id).await?;
+    let ran = plan.run(&request.context, running).await?;
+    report::until_interrupted(finish(running, &ran, false)).await
+}
 
-    report::print_promises(&plan.promised, false);
-    report::warn_of_exceptions(&plan.promised, request.time());
-    report::print_refusals(plan);
-    if plan.has_work() && request.confirm()? {
-        effects::data::run(&request.context, &running.client, plan).await?;
+async fn back_up_first(running: &RunningCluster, plan: &DataPlan, id: &str) -> anyhow::Result<()> {
+    if plan.replaces_data() {
+        for warning in effects::data::back_up_first(&running.client, &plan.refilled(), id).await?.warnings {
+            eprintln!("warning: {warning}");
+        }
     }
-    Ok(plan.check_refusals()?)
+    Ok(())
 }
 
 /// An installation starts a cluster that `is_empty`, in which nothing is missing.
@@ -263,7 +256,8 @@ async fn name_other_clusters(
     }
 
     println!("The bucket has the backups of another cluster. Stop the one that you do not want, and choose:");
-    report::print_clusters(&current, running.id, &request.key_flag());
+    let file = request.options.source.recovery_key.as_deref().unwrap_or("recovery.key".as_ref());
+    report::print_clusters(&current, running.id, &shell_word(&file.to_string_lossy()));
     if is_empty {
         bail!(
             "nothing was recovered, because this machine runs a cluster of its own. If you have just installed it for the \

@@ -19,14 +19,11 @@ use crate::plan::data::{DataPlan, results};
 /// The time for a backup to show its first progress.
 const BACKUP_START_LIMIT: Duration = Duration::from_secs(120);
 const BACKUP_LIMIT: Duration = Duration::from_secs(3600);
-/// restic shows this many digits of a backup's ID.
-const ID_LENGTH: usize = 8;
-
 /// The result of [`back_up_first`].
 #[derive(Default)]
 pub struct BackupBeforeRestore {
-    /// The ID of the last backup, if each PVC has got one.
-    pub id: Option<String>,
+    /// Each PVC that gets backups has got one.
+    pub is_whole: bool,
     pub warnings: Vec<String>,
 }
 
@@ -49,7 +46,6 @@ pub fn back_up_first<'a>(
             }
         }
 
-        let mut backups = Vec::new();
         let mut warnings = Vec::new();
         for volume in wait_for_backups(client, &requested).await? {
             let state = &volume.record.backup;
@@ -61,16 +57,12 @@ pub fn back_up_first<'a>(
                 }
                 (Some(failure), _) => &failure.message,
                 (None, None) => "the controller has made none",
-                (None, Some(copy)) => {
-                    backups.push(copy.clone());
-                    continue;
-                }
+                (None, Some(_)) => continue,
             };
             warnings
                 .push(format!("{} gets no backup before its restore, and is only set aside: {cause}", volume.claim));
         }
-        let last = backups.iter().max_by_key(|copy| copy.counter()).filter(|_| warnings.is_empty());
-        Ok(BackupBeforeRestore { id: last.and_then(|copy| copy.file.get(..ID_LENGTH)).map(str::to_owned), warnings })
+        Ok(BackupBeforeRestore { is_whole: !requested.is_empty() && warnings.is_empty(), warnings })
     })
 }
 

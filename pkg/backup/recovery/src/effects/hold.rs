@@ -9,9 +9,9 @@ use serde_json::json;
 use volume_api::volume::{self, LocalVolume, VolumeError};
 
 use super::objects::accept;
-use crate::context::{Patience, RecoveryContext, RunningCluster};
+use crate::context::{Patience, RunningCluster};
 use crate::error::RecoveryError;
-use crate::facts::objects;
+use crate::facts::objects::LiveObjects;
 use crate::plan::goal::UndoGoal;
 use crate::plan::objects::operator_of;
 use crate::plan::writes::{ObjectAction, WritePlan};
@@ -31,7 +31,7 @@ pub async fn set(client: &Client, volumes: &[LocalVolume], is_held: bool) -> Res
 
 /// Ends the hold once only pods of the goal can start.
 pub async fn end(
-    context: &RecoveryContext,
+    live: &LiveObjects<'_>,
     running: &RunningCluster,
     goal: &UndoGoal,
     plan: &WritePlan,
@@ -40,15 +40,15 @@ pub async fn end(
         return Ok(());
     }
 
-    wait_for_controllers(context, &running.api, goal, plan).await?;
+    wait_for_controllers(live, &running.api, goal, plan).await?;
     if replace_waiting_pods(&running.api, goal.application.namespace(), plan).await? {
-        plan.check_start(goal, &objects::live(context, &running.api).await?)?;
+        plan.check_start(goal, &live.in_namespace(goal.application.namespace()).await?)?;
     }
     set(&running.client, &plan.held, false).await
 }
 
 async fn wait_for_controllers(
-    context: &RecoveryContext,
+    live: &LiveObjects<'_>,
     cluster: &ClusterApi,
     goal: &UndoGoal,
     plan: &WritePlan,
@@ -56,7 +56,7 @@ async fn wait_for_controllers(
     let has_operator = plan.objects(ObjectAction::Hold).any(|it| operator_of(&it.original).is_some());
     let patience = Patience::of(SETTLE_LIMIT);
     loop {
-        let live = objects::live(context, cluster).await?;
+        let live = live.in_namespace(goal.application.namespace()).await?;
         match plan.check_start(goal, &live) {
             Err(_) if has_operator && patience.lasts().await => continue,
             outcome => outcome?,

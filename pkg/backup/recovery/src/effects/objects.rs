@@ -93,7 +93,19 @@ impl<'a> PlanWriter<'a> {
         // If the API refuses one of these after all, the data stays as it is.
         self.set_back(&|object| stage(object) == CreationStage::NeededByPods).await?;
         self.check()?;
+        self.restart_readers().await?;
         self.create_targets(data).await
+    }
+
+    async fn restart_readers(&self) -> Result<(), ImportError> {
+        let pods = ResourceType::built_in("v1", "pods");
+        for workload in self.plan.restarted.iter().map(|it| &it.original) {
+            let all = self.cluster.list(&pods.collection(workload.namespace())).await?;
+            for pod in all.iter().filter(|pod| workloads::is_pod_of(pod, workload)) {
+                accept(404, self.cluster.send("DELETE", &pods.path(pod), &json!({})).await)?;
+            }
+        }
+        Ok(())
     }
 
     /// All that must be there before a pod starts. `is_resumed`: an operation of an earlier run may have created the claims.

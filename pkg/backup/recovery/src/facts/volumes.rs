@@ -17,8 +17,7 @@ use super::backups;
 use super::states::objects;
 use crate::context::{Patience, RecoveryContext, RunningCluster};
 use crate::error::RecoveryError;
-use crate::plan::data::{DataPlan, DataRequest, WantedClaim, local_claims, recovery_of, results};
-use crate::plan::promise::PromisedData;
+use crate::plan::data::{DataPlan, DataRequest, WantedClaim, local_claims};
 
 /// The time for the controller to start, and to compare the volumes with the disks.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
@@ -65,26 +64,51 @@ pub fn plan_cluster<'a>(
         let request = |facts: &ClusterFacts| DataRequest {
             id: id.to_owned(),
             claims: local_claims(facts, moment),
-            alone: false,
             machine_is_off: context.machine_is_off,
+            ..DataRequest::default()
         };
-        VolumeReader { context, running, namespace: None, new_volumes: &[] }.settled_plan(&sources, &request).await
+        let plan = |facts: &ClusterFacts, earlier: &[VolumeOperation]| DataPlan::of(facts, &request(facts), earlier);
+        VolumeReader { context, running, namespace: None, new_volumes: &[] }.settled_plan(&sources, &plan).await
     })
 }
 
-/// `new_volumes` will exist when the operations begin.
+/// For operations that a command has put together itself.
+pub fn plan_operations<'a>(
+    context: &'a RecoveryContext,
+    running: &'a RunningCluster,
+    id: &'a str,
+    wanted: &'a [VolumeOperation],
+) -> LocalBoxFuture<'a, Result<DataPlan, RecoveryError>> {
+    Box::pin(async move {
+        let claims = Api::<PersistentVolumeClaim>::all(running.client.clone()).list(&ListParams::default()).await?;
+        let mut sources = Vec::from_iter(claims.iter().map(ObjectKey::of));
+        sources.retain(|claim| wanted.iter().any(|operation| operation.namespace() == claim.namespace));
+        for operation in wanted {
+            sources.extend(operation.spec.claims.iter().map(|name| ObjectKey::new(operation.namespace(), name)));
+        }
+        let plan = |facts: &ClusterFacts, _: &[VolumeOperation]| DataPlan::of_operations(facts, id, wanted);
+        VolumeReader { context, running, namespace: None, new_volumes: &[] }.settled_plan(&sources, &plan).await
+    })
+}
+
+/// The `partners` may share a pod with the claims. `new_volumes` will exist when the operations begin.
 pub async fn plan_claims(
     context: &RecoveryContext,
     running: &RunningCluster,
     request: &DataRequest,
+    partners: &[ObjectKey],
     new_volumes: &[LocalVolume],
 ) -> Result<DataPlan, RecoveryError> {
     let sources = Vec::from_iter(request.claims.iter().map(WantedClaim::source));
     let Some(first) = sources.first() else { return Ok(DataPlan::default()) };
     let is_one_namespace = request.claims.iter().all(|claim| claim.key.namespace == first.namespace);
     let namespace = is_one_namespace.then_some(&*first.namespace);
-    VolumeReader { context, running, namespace, new_volumes }.settled_plan(&sources, &|_| request.clone()).await
+    let plan = |facts: &ClusterFacts, earlier: &[VolumeOperation]| DataPlan::of(facts, request, earlier);
+    VolumeReader { context, running, namespace, new_volumes }.settled_plan(&[&sources, partners].concat(), &plan).await
 }
+
+/// Makes a plan from the facts, and from the operations that have ended.
+type Planning<'a> = dyn Fn(&ClusterFacts, &[VolumeOperation]) -> DataPlan + 'a;
 
 struct VolumeReader<'a> {
     context: &'a RecoveryContext,
@@ -95,11 +119,7 @@ struct VolumeReader<'a> {
 
 impl VolumeReader<'_> {
     /// `sources` are the claims whose backups count.
-    async fn settled_plan(
-        &self,
-        sources: &[ObjectKey],
-        request: &dyn Fn(&ClusterFacts) -> DataRequest,
-    ) -> Result<DataPlan, RecoveryError> {
+    async fn settled_plan(&self, sources: &[ObjectKey], plan: &Planning<'_>) -> Result<DataPlan, RecoveryError> {
         let mut is_listing_final = self.wait_for_last_backups(sources).await?;
         let mut listing = backups::list(self.context, self.running, sources).await?;
         let patience = Patience::of(SETTLE_LIMIT);
@@ -118,7 +138,7 @@ impl VolumeReader<'_> {
             }
 
             facts.backups = listing.clone();
-            let plan = DataPlan::of(&facts, &request(&facts), &earlier);
+            let plan = plan(&facts, &earlier);
             if !plan.is_unsettled() || !patience.lasts().await {
                 return Ok(plan);
             }
@@ -176,10 +196,4 @@ pub(crate) async fn operations(client: &Client) -> Result<Vec<VolumeOperation>, 
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
         listed => Ok(listed?.items),
     }
-}
-
-/// The data that the recovery with this ID has given to PVCs, in all its runs.
-pub async fn restored_by(running: &RunningCluster, id: &str) -> Result<Vec<PromisedData>, RecoveryError> {
-    let all = operations(&running.client).await?;
-    Ok(all.iter().filter(|operation| recovery_of(operation).is_some_and(|own| own == id)).flat_map(results).collect())
 }

@@ -1,17 +1,13 @@
 //! The objects that a name such as `release/wiki` stands for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::meta::ObjectExt as _;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use export::controller_of;
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 
 use super::helm;
-use super::needs::NeedGraph;
-use super::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, RELEASE, annotation, operator_of, substance};
+use super::needs::{NeedGraph, claims_of};
+use super::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RELEASE, operator_of};
 
 #[derive(Clone, Debug)]
 pub struct Application {
@@ -33,34 +29,42 @@ pub fn anchor<'a>(objects: &'a ObjectSet, name: &ObjectName) -> Option<&'a Value
     found.filter(|object| !object.is_deleting())
 }
 
-/// The releases of a namespace, and its workloads outside of them.
-fn names_in(objects: &ObjectSet, namespace: &str) -> BTreeSet<ObjectName> {
-    let mut names = BTreeSet::new();
-    for (name, object) in objects.within(namespace) {
-        if helm::is_record(object) || name.is_workload() && !name.is_short_lived() && controller_of(object).is_none() {
-            let release = helm::release_of(object).filter(|release| helm::last_record(objects, release).is_some());
-            names.insert(release.unwrap_or_else(|| name.clone()));
-        }
-    }
-    names
+/// The name by which a user knows a workload: that of its release, of its operator's resource, or its own.
+fn name_of(objects: &ObjectSet, workload: &Value) -> ObjectName {
+    let top = operator_of(workload).and_then(|owner| objects.get(&owner)).unwrap_or(workload);
+    helm::release_of(top).filter(|release| anchor(objects, release).is_some()).unwrap_or_else(|| ObjectName::of(top))
 }
 
-/// An application that the user may have meant: it has this name, but another kind or namespace.
-pub fn find_namesake(objects: &ObjectSet, name: &ObjectName) -> Option<ObjectName> {
-    let namespaces = objects.within("").filter(|(other, _)| other.kind == NAMESPACE).map(|(other, _)| &other.name);
-    let mut all = [&name.namespace].into_iter().chain(namespaces).flat_map(|namespace| names_in(objects, namespace));
-    all.find(|other| other.name == name.name && other != name)
+/// The applications of a namespace, each with the PVCs that it uses.
+pub fn claims_by_application(objects: &ObjectSet, namespace: &str) -> BTreeMap<ObjectName, BTreeSet<ObjectName>> {
+    let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, workload) in objects.within(namespace) {
+        if name.is_workload() && !name.is_short_lived() && anchor(objects, name).is_some() {
+            all.entry(name_of(objects, workload)).or_default().extend(claims_of(objects, workload));
+        }
+    }
+    all
+}
+
+/// The applications that use a PVC, or else the PVC itself.
+pub fn users_of(objects: &ObjectSet, claim: &ObjectName) -> Vec<ObjectName> {
+    let mut users = claims_by_application(objects, &claim.namespace);
+    users.retain(|_, claims| claims.contains(claim));
+    if users.is_empty() { vec![claim.clone()] } else { users.into_keys().collect() }
 }
 
 /// The objects that the name means literally.
 fn roots(objects: &ObjectSet, name: &ObjectName) -> Vec<ObjectName> {
+    if ![RELEASE, NAMESPACE].contains(&name.kind.as_str()) {
+        return vec![name.clone()];
+    }
+
     let is_root = |other: &ObjectName, object: &Value| match name.kind.as_str() {
         RELEASE => helm::release_of(object).as_ref() == Some(name),
-        NAMESPACE if other.namespace.is_empty() => {
+        _ if other.namespace.is_empty() => {
             other == name || helm::release_of(object).is_some_and(|release| release.namespace == name.name)
         }
-        NAMESPACE => other.namespace == name.name,
-        _ => other == name,
+        _ => other.namespace == name.name,
     };
     let all = objects.all().filter(|(other, saved)| is_root(other, &saved.object) && objects.returns(other));
     all.map(|(other, _)| other.clone()).collect()
@@ -96,18 +100,12 @@ impl Application {
         if !names.iter().all(|name| anchor(objects, name).is_some()) {
             return None;
         }
-        let namespace = if name.kind == NAMESPACE { &name.name } else { &name.namespace };
-        Some(Self::in_graph(objects, &NeedGraph::of(objects, namespace), name, others))
+        Some(Self::in_graph(objects, &NeedGraph::of(objects, name.home()), name, others))
     }
 
     /// One application for those of the names that exist.
     pub fn find_existing(objects: &ObjectSet, names: &[ObjectName]) -> Option<Self> {
         Self::find_all(objects, &Vec::from_iter(names.iter().filter(|name| anchor(objects, name).is_some()).cloned()))
-    }
-
-    pub fn all_in(objects: &ObjectSet, namespace: &str) -> Vec<Self> {
-        let graph = NeedGraph::of(objects, namespace);
-        names_in(objects, namespace).iter().map(|name| Self::in_graph(objects, &graph, name, &[])).collect()
     }
 
     fn in_graph(objects: &ObjectSet, graph: &NeedGraph, name: &ObjectName, others: &[ObjectName]) -> Self {
@@ -153,58 +151,21 @@ impl Application {
         names.filter_map(|name| Some((name, self.objects.get(name)?)))
     }
 
-    /// Whether its workloads, ConfigMaps or Secrets contain the name of a Service of `other`, as a database's clients do.
-    pub fn mentions_service_of(&self, other: &Self) -> bool {
-        let services = other.objects.all().map(|(name, _)| name).filter(|name| name.kind == "service");
-        let services = BTreeSet::from_iter(services.map(|name| name.name.as_str()));
-        let texts = self.objects.all().map(|(name, saved)| configuration_text(name, &saved.object));
-        let is_separator = |sign: char| !sign.is_ascii_alphanumeric() && sign != '-';
-        texts.into_iter().any(|text| text.split(is_separator).any(|word| services.contains(word)))
-    }
-
     pub fn namespace(&self) -> &str {
-        if self.name.kind == NAMESPACE { &self.name.name } else { &self.name.namespace }
+        self.name.home()
     }
 
-    /// A digest that changes with each change or deletion of one of its objects.
-    pub fn digest(&self) -> String {
-        let mut digest = Sha256::new();
-        for (name, saved) in self.objects.all().filter(|(name, _)| !name.is_short_lived()) {
-            let object = &saved.object;
-            digest.update(object.uid());
-            let is_written_by_others = helm::is_record(object) || *name != self.name && operator_of(object).is_some();
-            if !self.own.contains(name) || !name.can_be_set_back() || is_written_by_others {
-                continue;
-            }
-
-            // People who may not read a Secret could test guesses against a digest of its data.
-            if name.kind == "secret" && *name != self.name {
-                digest.update(object.resource_version());
-            } else {
-                digest.update(substance(object).to_string());
+    /// Adds the objects of another state that this one lacks. If both have the application, the Jobs and the records of
+    /// Helm that are gone have ended by themselves.
+    pub fn add_missing(&mut self, other: &Self) {
+        let has_it = anchor(&self.objects, &other.name).is_some();
+        for (name, saved) in other.objects.all() {
+            let has_ended = has_it && (name.is_short_lived() || helm::is_record(&saved.object));
+            if !self.objects.has(name) && !has_ended {
+                self.objects.set(name.clone(), Some(saved.clone()));
+                self.own.extend(other.own.get(name).cloned());
             }
         }
-        hex::encode(&digest.finalize()[..8])
-    }
-
-    /// Whether nothing has changed since a recovery.
-    pub fn is_as_recovered(&self) -> bool {
-        anchor(&self.objects, &self.name).is_some_and(|object| annotation(object, RECOVERED) == self.digest())
-    }
-}
-
-/// The parts of an object in which a user configures an application.
-fn configuration_text(name: &ObjectName, object: &Value) -> String {
-    match name.kind.as_str() {
-        _ if helm::is_record(object) => String::new(),
-        _ if name.is_workload() => workload_needs::pod_spec(object).to_string(),
-        "configmap" => object["data"].to_string(),
-        "secret" => {
-            let values = object["data"].as_object().into_iter().flatten().filter_map(|(_, value)| value.as_str());
-            let decoded = Vec::from_iter(values.filter_map(|value| STANDARD.decode(value).ok()));
-            String::from_utf8_lossy(&decoded.join(&b' ')).into_owned()
-        }
-        _ => String::new(),
     }
 }
 

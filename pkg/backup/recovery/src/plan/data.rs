@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use volume_api::record::Beginning;
 use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{
     ClaimPlan, DataSource, OperationAction, OperationSpec, OperationStep, VolumeOperation,
@@ -24,11 +25,6 @@ pub fn id_at(now: Timestamp) -> String {
     now.as_millisecond().to_string()
 }
 
-/// The start of the recovery with this ID.
-pub fn time_of_id(id: &str) -> Timestamp {
-    id.parse().ok().and_then(|milliseconds| Timestamp::from_millisecond(milliseconds).ok()).unwrap_or(Timestamp::MAX)
-}
-
 /// The data that a PVC should get.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataTarget {
@@ -36,7 +32,26 @@ pub enum DataTarget {
     Newest,
     /// The last backup up to then. The present data is set aside.
     Before(Timestamp),
+    /// One backup, with the instant of each PVC in it. The other PVCs keep their data.
+    Backup(BTreeMap<String, Timestamp>),
+    /// A row of one PVC's list: a backup, a standby copy or a directory.
     Version(String),
+}
+
+impl DataTarget {
+    /// Whether the user has picked a backup or a time for all PVCs.
+    pub fn is_of_a_time(&self) -> bool {
+        matches!(self, Self::Before(_) | Self::Backup(_))
+    }
+
+    /// The time to which this PVC goes back.
+    pub fn time_for(&self, claim: &str) -> Option<Timestamp> {
+        match self {
+            Self::Before(time) => Some(*time),
+            Self::Backup(instants) => instants.get(claim).copied(),
+            Self::Newest | Self::Version(_) => None,
+        }
+    }
 }
 
 impl From<Option<Timestamp>> for DataTarget {
@@ -55,7 +70,7 @@ pub struct WantedClaim {
     pub volume: String,
     /// The claim is gone, and its volume is not.
     pub is_retained: bool,
-    /// It gives up a volume that began empty in place of that one, as after a new installation.
+    /// It gives up a volume that began empty in place of an earlier one, as after a new installation.
     pub takes_earlier_volume: bool,
     /// The namespace whose claim of this name has the backups.
     pub copied_from: Option<String>,
@@ -79,15 +94,17 @@ impl WantedClaim {
     }
 
     fn spec(&self) -> OperationSpec {
-        let recovery = OperationSpec {
+        if let DataTarget::Version(id) = &self.target {
+            return OperationSpec::of_version(&self.key.name, id);
+        }
+        let time = self.target.time_for(&self.key.name);
+        let claims = vec![self.key.name.to_string()];
+        OperationSpec {
             action: OperationAction::Recover,
-            claims: vec![self.key.name.to_string()],
+            claims,
+            time,
+            replace: time.is_some(),
             ..OperationSpec::default()
-        };
-        match &self.target {
-            DataTarget::Newest => recovery,
-            DataTarget::Before(time) => OperationSpec { time: Some(*time), replace: true, ..recovery },
-            DataTarget::Version(id) => OperationSpec::of_version(&self.key.name, id),
         }
     }
 }
@@ -96,11 +113,38 @@ impl WantedClaim {
 pub struct DataRequest {
     /// The same in all runs of one recovery: see [`id_at`].
     pub id: String,
-    /// Those of one namespace have the same target.
     pub claims: Vec<WantedClaim>,
     /// Otherwise the other claims of their pods come along.
     pub alone: bool,
     pub machine_is_off: bool,
+    pub placement: DataPlacement,
+}
+
+/// What the user has asked for beyond the data itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DataPlacement {
+    /// The data goes into a new PVC of this name.
+    pub new_claim: Option<String>,
+    pub node: Option<String>,
+    /// The intact files of a damaged backup will do.
+    pub salvage: bool,
+}
+
+impl DataRequest {
+    fn spec_for(&self, claim: &WantedClaim) -> OperationSpec {
+        let DataPlacement { new_claim, node, salvage } = self.placement.clone();
+        let spec = claim.spec();
+        OperationSpec {
+            action: if new_claim.is_some() || salvage { OperationAction::Restore } else { spec.action },
+            replace: spec.replace && new_claim.is_none(),
+            alone: self.alone || new_claim.is_some(),
+            machine_is_off: self.machine_is_off,
+            new_claim,
+            node,
+            salvage,
+            ..spec
+        }
+    }
 }
 
 pub struct PlannedOperation {
@@ -116,7 +160,7 @@ pub struct DataPlan {
     pub promised: Vec<PromisedData>,
     pub operations: Vec<PlannedOperation>,
     pub refusals: Vec<Refusal>,
-    /// Claims that keep their data, although another claim of their pod goes back.
+    /// Claims that would keep their data, although the backup of their pod's other claims has them too.
     pub left_out: Vec<ObjectKey>,
     /// An earlier run of this recovery has replaced some data already.
     pub has_begun: bool,
@@ -131,7 +175,7 @@ impl DataPlan {
         let mut plan = Self { promised: earlier.iter().filter(is_done).flat_map(results).collect(), ..Self::default() };
         plan.has_begun = !plan.promised.is_empty();
 
-        let mut specs = BTreeMap::<&str, OperationSpec>::new();
+        let mut specs = BTreeMap::<(&str, Option<Timestamp>), OperationSpec>::new();
         for claim in &request.claims {
             let key = &claim.key;
             if plan.promised.iter().any(|row| row.claim == key.to_string()) {
@@ -144,50 +188,113 @@ impl DataPlan {
             } else if is_foreign && !matches!(claim.target, DataTarget::Version(_)) {
                 plan.promised.push(PromisedData::without_node(key, DataSource::Unchanged));
             } else {
-                let first =
-                    OperationSpec { alone: request.alone, machine_is_off: request.machine_is_off, ..claim.spec() };
-                specs.entry(&key.namespace).and_modify(|spec| spec.claims.push(key.name.to_string())).or_insert(first);
+                let first = request.spec_for(claim);
+                let same = specs.entry((&key.namespace, first.time));
+                same.and_modify(|spec| spec.claims.push(key.name.to_string())).or_insert(first);
             }
         }
 
-        for (namespace, spec) in specs {
-            for claims in volume_plan::groups(facts, namespace, &spec) {
+        for ((namespace, _), spec) in specs {
+            for mut claims in volume_plan::groups(facts, namespace, &spec) {
+                // A version names one PVC, and the others of its pod follow.
+                claims.truncate(if spec.version().is_some() { 1 } else { claims.len() });
                 plan.add_group(facts, request, namespace, OperationSpec { claims, ..spec.clone() });
             }
         }
+
         plan.correct_promises(request);
-        for planned in &mut plan.operations {
-            planned.operation.metadata.labels.get_or_insert_default().insert(RECOVERY.to_owned(), request.id.clone());
+        plan.labelled(&request.id)
+    }
+
+    /// For operations that a command has put together itself.
+    pub fn of_operations(facts: &ClusterFacts, id: &str, operations: &[VolumeOperation]) -> Self {
+        let mut plan = Self::default();
+        for operation in operations {
+            match volume_plan::resolve(facts, operation.namespace(), &operation.spec) {
+                Ok(claims) => plan.add_resolved(facts, operation.namespace(), operation.spec.clone(), &claims),
+                Err(refusal) => plan.refusals.push(refusal),
+            }
         }
-        plan
+        plan.labelled(id)
+    }
+
+    fn labelled(mut self, id: &str) -> Self {
+        for planned in &mut self.operations {
+            planned.operation.metadata.labels.get_or_insert_default().insert(RECOVERY.to_owned(), id.to_owned());
+        }
+        self
     }
 
     fn add_group(&mut self, facts: &ClusterFacts, request: &DataRequest, namespace: &str, spec: OperationSpec) {
+        let is_of_backup = request.claims.iter().any(|claim| matches!(claim.target, DataTarget::Backup(_)));
         let claims = match volume_plan::resolve(facts, namespace, &spec) {
             Ok(claims) => claims,
             // Later data is better than none, and the plan warns of it.
-            Err(Refusal::NoBackupInTime(_)) if spec.time.is_some() => {
+            Err(Refusal::NoBackupInTime(_)) if spec.time.is_some() && spec.replace && !is_of_backup => {
                 return self.add_group(facts, request, namespace, OperationSpec { time: None, replace: false, ..spec });
             }
-            Err(refusal) => {
-                return match with_earlier_volume(facts, request, &spec, &refusal) {
-                    Some(spec) => self.add_group(facts, request, namespace, spec),
-                    None => self.refusals.push(refusal),
-                };
-            }
+            Err(Refusal::BeganBlank(..)) if !spec.replace && self.add_blank(facts, request, namespace, &spec) => return,
+            Err(refusal) => return self.refusals.push(refusal),
         };
 
-        if spec.alone {
+        // The controller would pass over a damaged backup, and take the one before it.
+        let is_picked = is_of_backup && spec.time.is_some();
+        if let Some(other) = claims.iter().find(|it| is_picked && it.has_work() && it.source.time() != spec.time) {
+            let why = "that backup is damaged or incomplete; pick another one".to_owned();
+            return self.refusals.push(Refusal::Unreadable(ObjectKey::new(namespace, &other.claim), why));
+        }
+        if spec.alone && spec.new_claim.is_none() {
             match volume_plan::left_out(facts, namespace, &spec) {
-                Ok(others) => self.left_out.extend(others.iter().map(|name| ObjectKey::new(namespace, name))),
+                Ok(others) => {
+                    let others = others.iter().map(|name| ObjectKey::new(namespace, name));
+                    self.left_out.extend(others.filter(|other| is_saved_with(facts, other, &claims)));
+                }
+                Err(Refusal::Split(other, _)) if spec.time.is_some() => self.left_out.push(other),
                 Err(refusal) => return self.refusals.push(refusal),
             }
         }
+        self.add_resolved(facts, namespace, spec, &claims);
+    }
+
+    /// Plans a group in which a PVC began empty in place of an earlier one, and has data of its own by now. It gets the
+    /// earlier data only if the user has named it or its application. Returns false if the group names no such PVC.
+    fn add_blank(
+        &mut self,
+        facts: &ClusterFacts,
+        request: &DataRequest,
+        namespace: &str,
+        spec: &OperationSpec,
+    ) -> bool {
+        let is_blank = |name: &String| {
+            let volume = facts.volume_of(&ObjectKey::new(namespace, name));
+            volume.is_some_and(|volume| matches!(volume.record.beginning, Beginning::Blank { .. }))
+        };
+        let (blank, others): (Vec<_>, Vec<_>) = spec.claims.iter().cloned().partition(is_blank);
+        if blank.is_empty() {
+            return false;
+        }
+
+        if request.claims.iter().any(|claim| claim.takes_earlier_volume) {
+            self.add_group(
+                facts,
+                request,
+                namespace,
+                OperationSpec { claims: blank, replace: true, alone: true, ..spec.clone() },
+            );
+        }
+        if !others.is_empty() {
+            self.add_group(facts, request, namespace, OperationSpec { claims: others, alone: true, ..spec.clone() });
+        }
+        true
+    }
+
+    fn add_resolved(&mut self, facts: &ClusterFacts, namespace: &str, spec: OperationSpec, claims: &[ClaimPlan]) {
         let promise = |claim: &ClaimPlan| PromisedData {
             has_all_writes: claim.is_new && !spec.replace && is_last_backup(facts, &claim.source),
             ..PromisedData::of(namespace, claim)
         };
         let promised: Vec<_> = claims.iter().map(promise).collect();
+        self.promised.retain(|earlier| promised.iter().all(|it| it.claim != earlier.claim));
         self.promised.extend_from_slice(&promised);
         if claims.iter().any(|claim| claim.has_work() || claim.rebinds) {
             self.operations.push(PlannedOperation {
@@ -278,35 +385,10 @@ impl DataPlan {
     }
 }
 
-/// Settles the choice between the unrelated volumes of a claim: its group gets the last instant of the saved one.
-fn with_earlier_volume(
-    facts: &ClusterFacts,
-    request: &DataRequest,
-    spec: &OperationSpec,
-    refusal: &Refusal,
-) -> Option<OperationSpec> {
-    let wanted =
-        |key: &ObjectKey| request.claims.iter().find(|it| it.key == *key && it.takes_earlier_volume && !spec.replace);
-    let (claim, volume) = match refusal {
-        Refusal::BeganBlank(key, earlier) => (wanted(key)?, earlier),
-        Refusal::SeveralVolumes { claim, volumes } => {
-            let claim = wanted(claim)?;
-            (claim, volumes.iter().find(|volume| **volume == claim.volume)?)
-        }
-        _ => return None,
-    };
-
-    let of_volume = OperationSpec { from_volume: Some(volume.clone()), replace: true, ..spec.clone() };
-    if spec.claims.len() == 1 {
-        return Some(of_volume);
-    }
-    let of_saved = |name: &String| {
-        let partner = wanted(&ObjectKey::new(&claim.key.namespace, name))?;
-        let spec = OperationSpec { from_volume: Some(partner.volume.clone()), ..of_volume.clone() };
-        Some(volume_plan::choose_backup(facts, &partner.key, &spec).ok()??.time)
-    };
-    let time = spec.claims.iter().map(of_saved).collect::<Option<Vec<_>>>()?.into_iter().max();
-    Some(OperationSpec { time, from_volume: None, ..of_volume })
+/// Whether the claim has a backup of the instant to which one of these goes back.
+fn is_saved_with(facts: &ClusterFacts, claim: &ObjectKey, plans: &[ClaimPlan]) -> bool {
+    let mut own = facts.backups.entries.iter().filter(|entry| entry.repository.claim == *claim);
+    own.any(|entry| plans.iter().any(|plan| plan.source.time() == Some(entry.time)))
 }
 
 /// Whether it is the backup after the deletion of its claim, and the claim has had no later data.

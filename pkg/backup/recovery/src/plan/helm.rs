@@ -56,9 +56,16 @@ pub fn release_of(object: &Value) -> Option<ObjectName> {
     (is_credible && !namespace.is_empty() && !name.is_empty()).then(|| ObjectName::new(namespace, RELEASE, name))
 }
 
+/// The start of the names of a release's records.
+pub fn record_prefix(release: &str) -> String {
+    format!("{RECORD_PREFIX}{release}.v")
+}
+
 pub fn records<'a>(objects: &'a ObjectSet, release: &ObjectName) -> Vec<&'a Value> {
-    let all = objects.within(&release.namespace).map(|(_, object)| object);
-    all.filter(|object| is_record(object) && label(object, "name") == release.name).collect()
+    let prefix = record_prefix(&release.name);
+    let stores = ["configmap", "secret"].map(|kind| ObjectName::new(&release.namespace, kind, &prefix));
+    let all = stores.into_iter().flat_map(|start| objects.beginning_with(start)).map(|(_, record)| record);
+    all.filter(|record| label(record, "name") == release.name).collect()
 }
 
 pub fn last_record<'a>(objects: &'a ObjectSet, release: &ObjectName) -> Option<&'a Value> {
@@ -105,9 +112,9 @@ fn contents(release: &Value) -> Vec<&Value> {
     hooks.chain([&release["manifest"], &release["config"]]).collect()
 }
 
-/// The revision to which `helm rollback` has returned, if that has written this record.
-pub fn rollback_target(record: &Value) -> Option<u32> {
-    decode(record)?.str_at("info/description").strip_prefix("Rollback to ")?.parse().ok()
+/// The name of the release, if this is the name of one of its records.
+pub fn release_in(record: &str) -> Option<&str> {
+    Some(record.strip_prefix(RECORD_PREFIX)?.rsplit_once(".v")?.0)
 }
 
 /// The names of the objects that a revision installs. An object without a namespace counts as one of the release's namespace.

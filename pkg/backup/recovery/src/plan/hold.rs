@@ -3,16 +3,20 @@
 //! A workload is scaled down or suspended. That is not enough, because an operator or a tool such as Flux starts it again,
 //! and anybody can create a pod. So the volumes are held too: the kubelets give them to no new pod.
 
+use std::collections::BTreeSet;
+
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
+use backup_coverage::RunningWorkload;
 use client::ObjectKey;
 use export::{built_in_kind, controller_of};
 use import::switch;
 use serde_json::Value;
 use volume_api::volume::LocalVolume;
 
-use super::goal::UndoGoal;
+use super::goal::{UndoGoal, ready_pods};
 use super::helm;
+use super::needs::configuration_of;
 use super::objects::{
     NAMESPACE, ObjectName, ObjectSet, RELEASE, STOPPED, VOLUME, annotation, has_same_pods, kind_of, operator_of,
     substance, uses_claim,
@@ -68,6 +72,14 @@ fn is_client(goal: &UndoGoal, live: &ObjectSet, name: &ObjectName) -> bool {
     is_hook || goal.application.own.contains(name) && !name.is_short_lived() && goal.application.name.kind != NAMESPACE
 }
 
+/// Whether it is a ConfigMap or a Secret whose values differ from those of the goal.
+fn has_other_configuration(goal: &UndoGoal, live: &ObjectSet, name: &ObjectName) -> bool {
+    let Some((saved, current)) = goal.application.objects.saved(name).zip(live.saved(name)) else { return false };
+    ["configmap", "secret"].contains(&name.kind.as_str())
+        && !helm::is_record(&current.object)
+        && substance(&saved.whole()) != substance(&current.whole())
+}
+
 impl WritePlan {
     /// Starts all that unfinished recoveries have stopped in a namespace.
     pub fn for_giving_up(live: &ObjectSet, namespace: &str) -> Self {
@@ -92,19 +104,31 @@ impl WritePlan {
         let guarded = Vec::from_iter(refilled.iter().chain(volumes.iter().map(|it| &it.claim)));
 
         let needs_order = self.has_work() || goal.rewinds();
+        let set_back = self.configuration_set_back(goal, live);
+        let namespace = goal.application.namespace();
         for (name, saved) in live.all().filter(|(name, it)| name.kind != "pod" && is_source_of_pods(name, &it.object)) {
             let workload = &saved.object;
             let uses = |claim: &ObjectKey| claim.namespace == name.namespace && uses_claim(workload, &claim.name);
             let was_stopped = !annotation(workload, STOPPED).is_empty()
-                && (goal.application.objects.has(name) || self.claims.iter().any(|it| uses(&it.key)));
+                && (goal.application.objects.has(name)
+                    || self.claims.iter().any(|it| uses(&it.key))
+                    || configuration_of(workload).any(|it| goal.with_data.contains(&it)));
             let is_replaced = self.does(SetBack, name) || self.does(Delete, name);
             let reaches_data = guarded.iter().any(|claim| uses(claim))
                 || goal.rewinds() && !guarded.is_empty() && (is_replaced || is_client(goal, live, name));
-            let would_start =
-                (reaches_data || self.recreated.contains(name)) && switch::stop_patch_with(workload, STOPPED).is_some();
+            let reads_set_back =
+                name.namespace == namespace && configuration_of(workload).any(|it| set_back.contains(&it));
+            if reads_set_back && !is_switched(workload) {
+                self.restarted.push(prepare(&saved.plural, workload, live));
+            }
+            let must_restart = reads_set_back && is_switched(workload) && name.kind != "job";
+            let would_start = (reaches_data || must_restart || self.recreated.contains(name))
+                && switch::stop_patch_with(workload, STOPPED).is_some();
 
             if was_stopped || would_start && needs_order {
-                let is_later = self.is_later(goal, name, workload);
+                // A neighbour that only reads a shared Secret starts again.
+                let is_concerned = reaches_data || self.claims.iter().any(|it| uses(&it.key));
+                let is_later = is_concerned && self.is_later(goal, name, workload);
                 let stays_stopped = is_later && is_switched(workload) && !self.does(Delete, name);
                 self.steps.push((if stays_stopped { Stop } else { Hold }, prepare(&saved.plural, workload, live)));
             }
@@ -117,12 +141,18 @@ impl WritePlan {
         self.note_tools(live);
     }
 
+    /// The ConfigMaps and Secrets that get other values. A running pod would keep the later ones.
+    fn configuration_set_back(&self, goal: &UndoGoal, live: &ObjectSet) -> BTreeSet<ObjectName> {
+        let names = self.objects(SetBack).map(|object| ObjectName::of(&object.body));
+        names.filter(|name| has_other_configuration(goal, live, name)).collect()
+    }
+
     /// Whether it is younger than the goal, and not the work of an object that is as it was.
     fn is_later(&self, goal: &UndoGoal, name: &ObjectName, workload: &Value) -> bool {
         let full = |owner: &Value| ObjectName::new(&name.namespace, &kind_of(owner), text(&owner["name"]));
         goal.rewinds()
             && !is_member(goal, name, workload)
-            && !controller_of(workload).is_some_and(|owner| self.does(Keep, &full(owner)))
+            && !controller_of(workload).map(full).is_some_and(|it| self.untouched.contains(&it) || self.does(Keep, &it))
     }
 
     fn note_tools(&mut self, live: &ObjectSet) {
@@ -145,6 +175,18 @@ impl WritePlan {
             || self.held.iter().any(|volume| volume.record.awaits_objects)
     }
 
+    /// The workloads that it stops or restarts, and that had ready pods.
+    pub fn restarting(&self) -> impl Iterator<Item = RunningWorkload> {
+        let all = self.objects(Hold).chain(&self.restarted).map(|workload| &workload.original);
+        all.filter_map(|workload| ObjectName::of(workload).running(ready_pods(workload)?))
+    }
+
+    /// Whether a workload that exists now should run afterwards.
+    pub fn starts(&self, RunningWorkload { workload, .. }: &RunningWorkload) -> bool {
+        let name = ObjectName::new(&workload.namespace, &workload.kind, &workload.name);
+        !self.does(Stop, &name) && !self.does(Delete, &name)
+    }
+
     pub fn uses_held(&self, workload: &Value) -> bool {
         self.held.iter().any(|it| it.claim.namespace == workload.namespace() && uses_claim(workload, &it.claim.name))
     }
@@ -154,12 +196,7 @@ impl WritePlan {
     pub fn check_start(&self, goal: &UndoGoal, live: &ObjectSet) -> Result<(), RecoveryError> {
         for (name, current) in live.within(goal.application.namespace()) {
             let saved = goal.application.objects.get(name);
-            let is_configuration = ["configmap", "secret"].contains(&name.kind.as_str())
-                && !helm::is_record(current)
-                && controller_of(current).is_none();
-            if is_configuration
-                && self.does(SetBack, name)
-                && saved.is_some_and(|saved| substance(saved) != substance(current))
+            if self.does(SetBack, name) && controller_of(current).is_none() && has_other_configuration(goal, live, name)
             {
                 return Err(RecoveryError::AppliedAgain(name.to_string()));
             }
@@ -170,7 +207,7 @@ impl WritePlan {
             if self.is_later(goal, name, current) {
                 return Err(RecoveryError::LaterWorkload(name.to_string()));
             }
-            let is_set_back = goal.sets_back && name.can_be_set_back() && !self.does(Leave, name);
+            let is_set_back = goal.takes_back(name) && name.can_be_set_back() && !self.does(Leave, name);
             if is_set_back && saved.is_some_and(|saved| !has_same_pods(saved, current)) {
                 return Err(RecoveryError::AppliedAgain(name.to_string()));
             }

@@ -3,24 +3,23 @@
 //! | Module | Question |
 //! |---|---|
 //! | [`application`] | Which objects belong to a name, and which does it need? |
-//! | [`history`] | What was deleted or changed, and what was there before? |
-//! | [`backups`] | Which backups does an application have, and with which objects? |
-//! | [`choice`] | Which of them does the command take? |
+//! | [`deletions`] | What was deleted? |
+//! | [`backups`] | Which backups does a namespace have, and which objects fit the data that returns? |
+//! | [`choice`] | Where do the objects and the data come from? |
 //! | [`writes`] | Which objects are created, set back, deleted, or stopped meanwhile? |
 //! | [`hold`] | Which pods must wait, and when may they start? |
 //! | [`data`] | Which operations give the PVCs their data? |
-//! | [`mismatch`] | Which applications will run on data from an earlier version? |
 
 pub mod application;
 pub mod backups;
 pub mod choice;
 pub mod data;
+pub mod deletions;
 pub mod goal;
-mod helm;
-pub mod history;
+pub(crate) mod helm;
 pub mod hold;
-pub mod mismatch;
 mod needs;
+mod object_set;
 pub mod objects;
 mod outcome;
 mod permissions;

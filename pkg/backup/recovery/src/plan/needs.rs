@@ -1,6 +1,6 @@
 //! The graph of the objects that go together: a workload's configuration, PVCs, permissions, Services and routes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use apimachinery::labels::LabelSelector;
 use apimachinery::meta::ObjectExt as _;
@@ -15,7 +15,7 @@ use super::objects::{
     uses_claim,
 };
 
-const GATEWAY_API: &str = "gateway.networking.k8s.io";
+pub(super) const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// For each object of one namespace, and each cluster-wide one, the objects that come along with it.
 pub struct NeedGraph(BTreeMap<ObjectName, Vec<ObjectName>>);
@@ -23,6 +23,7 @@ pub struct NeedGraph(BTreeMap<ObjectName, Vec<ObjectName>>);
 impl NeedGraph {
     pub fn of(objects: &ObjectSet, namespace: &str) -> Self {
         let mut edges = BTreeMap::<ObjectName, Vec<ObjectName>>::new();
+        let workloads = WorkloadsByLabel::of(objects, namespace);
         for (name, object) in objects.within(namespace).chain(objects.within("")) {
             if !objects.returns(name) {
                 continue;
@@ -31,7 +32,7 @@ impl NeedGraph {
             let mut needed = named_by(objects, name, object);
             needed.retain(|other| objects.returns(other));
             edges.entry(name.clone()).or_default().extend(needed);
-            for served in served_by(objects, name, object) {
+            for served in served_by(&workloads, name, object) {
                 edges.entry(served).or_default().push(name.clone());
             }
         }
@@ -99,10 +100,64 @@ fn named_by_workload(objects: &ObjectSet, workload: &Value) -> Vec<ObjectName> {
         });
     }
 
-    // The pod template of a StatefulSet does not name its PVCs.
-    let others = objects.within(namespace).map(|(name, _)| name);
-    named.extend(others.filter(|name| name.kind == CLAIM && uses_claim(workload, &name.name)).cloned());
+    named.extend(claims_of(objects, workload));
     named
+}
+
+/// The existing PVCs of a workload's pods.
+pub(super) fn claims_of(objects: &ObjectSet, workload: &Value) -> Vec<ObjectName> {
+    let claim = |name: &str| ObjectName::new(workload.namespace(), CLAIM, name);
+    let named = PodNeeds::named_objects(pod_template(workload)).into_iter();
+    let mut claims =
+        Vec::from_iter(named.filter(|(resource, _)| *resource == workload_needs::CLAIMS).map(|(_, name)| claim(&name)));
+
+    // The pod template of a StatefulSet does not name its PVCs.
+    for template in workload.array_at("spec/volumeClaimTemplates") {
+        let prefix = claim(&format!("{}-{}-", template.name(), workload.name()));
+        claims.extend(objects.beginning_with(prefix).map(|(name, _)| name.clone()));
+    }
+    claims.retain(|name| objects.has(name) && uses_claim(workload, &name.name));
+    claims
+}
+
+/// The ConfigMaps and Secrets that a workload's pods read.
+pub(super) fn configuration_of(workload: &Value) -> impl Iterator<Item = ObjectName> {
+    PodNeeds::named_objects(pod_template(workload)).into_iter().filter_map(|(resource, name)| {
+        let kind = resource.strip_suffix('s').filter(|kind| ["configmap", "secret"].contains(kind))?;
+        Some(ObjectName::new(workload.namespace(), kind, &name))
+    })
+}
+
+/// The workloads of a namespace, each with the labels of its pods. A selector has to try only those with one of its labels.
+#[derive(Default)]
+struct WorkloadsByLabel<'a> {
+    all: Vec<(&'a ObjectName, &'a Value)>,
+    by_label: HashMap<(&'a str, &'a str), Vec<(&'a ObjectName, &'a Value)>>,
+}
+
+impl<'a> WorkloadsByLabel<'a> {
+    fn of(objects: &'a ObjectSet, namespace: &str) -> Self {
+        let mut index = Self::default();
+        for (name, workload) in objects.within(namespace).filter(|(it, _)| it.is_workload() && objects.returns(it)) {
+            let labels = &pod_template(workload)["metadata"]["labels"];
+            index.all.push((name, labels));
+            for (key, value) in labels.as_object().into_iter().flatten() {
+                index.by_label.entry((key, text(value))).or_default().push((name, labels));
+            }
+        }
+        index
+    }
+
+    /// `selects` accepts no pod that lacks one of the `required` labels.
+    fn selected(&self, required: &Value, selects: &dyn Fn(&Value) -> bool) -> Vec<ObjectName> {
+        let with_each = required
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(key, value)| self.by_label.get(&(key.as_str(), text(value))).map_or(&[][..], Vec::as_slice));
+        let candidates = with_each.min_by_key(|found| found.len()).unwrap_or(&self.all);
+        candidates.iter().filter(|(_, labels)| selects(labels)).map(|(name, _)| (*name).clone()).collect()
+    }
 }
 
 /// `reference` has a name, and may have a namespace.
@@ -111,24 +166,24 @@ fn referred(namespace: &str, kind: &str, reference: &Value) -> ObjectName {
 }
 
 /// The objects for whose sake this one exists.
-fn served_by(objects: &ObjectSet, name: &ObjectName, object: &Value) -> Vec<ObjectName> {
+fn served_by(workloads: &WorkloadsByLabel<'_>, name: &ObjectName, object: &Value) -> Vec<ObjectName> {
     let namespace = name.namespace.as_str();
     let service = |reference: &Value| referred(namespace, "service", reference);
     let by_kind = |reference: &Value| referred(namespace, &kind_of(reference), reference);
-    let workloads = |selects: &dyn Fn(&Value) -> bool| {
-        let all = objects.within(namespace).filter(|(name, _)| name.is_workload() && objects.returns(name));
-        all.filter(|(_, it)| selects(&pod_template(it)["metadata"]["labels"])).map(|(name, _)| name.clone()).collect()
-    };
-    let selected = |path: &str| {
-        let selector = LabelSelector::from_value(object.at(path)).unwrap_or_else(|_| LabelSelector::nothing());
-        workloads(&|labels| selector.matches_map(labels.as_object()))
+    let selected = |field: &str| {
+        let written = object["spec"].get(field);
+        let selector = LabelSelector::from_value(written).unwrap_or_else(|_| LabelSelector::nothing());
+        workloads.selected(&object["spec"][field]["matchLabels"], &|labels| selector.matches_map(labels.as_object()))
     };
     let in_rules = |path: &'static str| object.array_at("spec/rules").iter().flat_map(move |rule| rule.array_at(path));
 
     let mut served: Vec<ObjectName> = match name.kind.as_str() {
-        "service" => workloads(&|labels| has_labels(labels, &object["spec"]["selector"])),
-        "poddisruptionbudget" => selected("spec/selector"),
-        "networkpolicy" => selected("spec/podSelector"),
+        "service" => {
+            let selector = &object["spec"]["selector"];
+            workloads.selected(selector, &|labels| has_labels(labels, selector))
+        }
+        "poddisruptionbudget" => selected("selector"),
+        "networkpolicy" => selected("podSelector"),
         "horizontalpodautoscaler" => vec![by_kind(&object["spec"]["scaleTargetRef"])],
         "rolebinding" | "clusterrolebinding" => {
             object.array_at("subjects").iter().filter_map(|subject| subject_name(namespace, subject)).collect()

@@ -1,26 +1,24 @@
-//! The objects of a cluster at one moment, and the names that people give them.
+//! The names that people give objects, and the parts of an object that a recovery compares.
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::rc::Rc;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
-use backup_coverage::unfinished::{APPLICATION_MARK, NAMESPACE_MARK};
+use backup_coverage::unfinished::MARK;
 use backup_coverage::{RunningWorkload, WorkloadName};
 use component_base::programs::shell_word;
-use export::{Omission, SavedObject, built_in_kind};
+use export::built_in_kind;
 use import::switch;
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 pub use workload_needs::{pod_template, uses_claim};
 
+pub use super::object_set::{ObjectSet, SavedObject};
+
 /// The annotation of a workload that waits for its data.
 pub const STOPPED: &str = "coracle.io/stopped-by-recovery";
-/// An annotation with the digest that an application had after its recovery, or for a namespace with the store's revision.
-/// So a repeated command does not undo itself.
-pub const RECOVERED: &str = "coracle.io/recovered";
 
 pub const RELEASE: &str = "release";
 pub const CLAIM: &str = "pvc";
@@ -48,7 +46,7 @@ const NEVER_SET_BACK: [&str; 7] = ["job", "pod", "resourceclaim", NAMESPACE, CLA
 const COUNTERS: [&str; 2] = ["deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation"];
 
 /// An object or a Helm release. It prints as `deployment/wiki`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectName {
     /// Empty for a cluster-wide object.
     pub namespace: String,
@@ -64,7 +62,7 @@ impl ObjectName {
 
     /// The annotation that the namespace has during the recovery of this application.
     pub fn recovery_mark(&self) -> String {
-        format!("{APPLICATION_MARK}{}", hex::encode(&Sha256::digest(self.to_string())[..8]))
+        format!("{MARK}{}", hex::encode(&Sha256::digest(self.to_string())[..8]))
     }
 
     pub fn of(object: &Value) -> Self {
@@ -82,6 +80,11 @@ impl ObjectName {
         let common = kinds.find(|(other, kind)| is_it(other) || is_it(kind)).map(|(_, kind)| kind);
         let other = (namespace.is_some() && word.starts_with(char::is_alphabetic)).then_some(word);
         Some(Self::new(namespace.unwrap_or("default"), common.or(other)?, name))
+    }
+
+    /// The namespace that it is, or is in.
+    pub fn home(&self) -> &str {
+        if self.kind == NAMESPACE { &self.name } else { &self.namespace }
     }
 
     pub fn is_workload(&self) -> bool {
@@ -126,7 +129,7 @@ pub fn listed<'a>(names: impl IntoIterator<Item = &'a ObjectName>) -> String {
 }
 
 /// One state of the cluster's objects: that of a snapshot, of a step in the log, or of a backup.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatePoint {
     pub revision: u64,
     pub time: Timestamp,
@@ -180,7 +183,7 @@ pub fn as_written(object: &Value) -> Value {
     }
     export::remove_assigned(&mut written);
     if let Some(annotations) = written.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
-        annotations.retain(|key, _| key != RECOVERED && key != NAMESPACE_MARK && !key.starts_with(APPLICATION_MARK));
+        annotations.retain(|key, _| !key.starts_with(MARK));
     }
     written
 }
@@ -233,60 +236,4 @@ pub fn substance(object: &Value) -> Value {
 /// Whether two forms of a workload have pods with the same spec.
 pub fn has_same_pods(one: &Value, other: &Value) -> bool {
     workload_needs::pod_spec(&substance(one)) == workload_needs::pod_spec(&substance(other))
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct ObjectSet(BTreeMap<ObjectName, Rc<SavedObject>>);
-
-impl ObjectSet {
-    /// Whether a plan can need the object.
-    pub fn takes(object: &Value) -> bool {
-        let kind = built_in_kind(object);
-        !(object.kind().is_empty()
-            || export::is_transient(kind)
-            || kind == "Pod" && export::controller_of(object).is_some())
-    }
-
-    pub fn add(&mut self, plural: &str, object: Value) {
-        if Self::takes(&object) {
-            self.0.insert(ObjectName::of(&object), Rc::new(SavedObject { plural: plural.to_owned(), object }));
-        }
-    }
-
-    pub fn set(&mut self, name: ObjectName, saved: Option<Rc<SavedObject>>) {
-        match saved {
-            Some(saved) => self.0.insert(name, saved),
-            None => self.0.remove(&name),
-        };
-    }
-
-    pub fn saved(&self, name: &ObjectName) -> Option<&Rc<SavedObject>> {
-        self.0.get(name)
-    }
-
-    pub fn get(&self, name: &ObjectName) -> Option<&Value> {
-        self.0.get(name).map(|saved| &saved.object)
-    }
-
-    pub fn has(&self, name: &ObjectName) -> bool {
-        self.0.contains_key(name)
-    }
-
-    pub fn all(&self) -> impl Iterator<Item = (&ObjectName, &Rc<SavedObject>)> {
-        self.0.iter()
-    }
-
-    pub fn within<'a>(&'a self, namespace: &str) -> impl Iterator<Item = (&'a ObjectName, &'a Value)> + use<'a> {
-        let end = ObjectName::new(&format!("{namespace}\0"), "", "");
-        self.0.range(ObjectName::new(namespace, "", "")..end).map(|(name, saved)| (name, &saved.object))
-    }
-
-    /// Why an object of this set does not return.
-    pub fn omission(&self, object: &Value) -> Option<Omission> {
-        export::omission(object, || self.get(&ObjectName::new(object.namespace(), "service", object.name())))
-    }
-
-    pub fn returns(&self, name: &ObjectName) -> bool {
-        self.get(name).is_some_and(|object| self.omission(object).is_none())
-    }
 }

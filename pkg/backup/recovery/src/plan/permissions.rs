@@ -4,7 +4,6 @@ use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
 
 use super::application::anchor;
-use super::data::DataTarget;
 use super::goal::UndoGoal;
 use super::helm;
 use super::objects::{NAMESPACE, ObjectName, ObjectSet};
@@ -20,8 +19,8 @@ pub fn returns_only_by_name(goal: &UndoGoal, live: &ObjectSet, name: &ObjectName
     };
     // A release is the owner of its permissions, and has them in each of its revisions.
     let is_part_of_release = helm::release_of(saved).is_some_and(|release| {
-        let goes_back =
-            goal.sets_back && (goal.application.has_name(&release) || goal.application.name.kind == NAMESPACE);
+        let is_named = goal.application.has_name(&release) || goal.application.name.kind == NAMESPACE;
+        let goes_back = is_named && goal.takes_back(&release);
         goes_back || anchor(live, &release).is_none()
     });
     grants && !is_part_of_release && !goal.application.has_name(name) && has_gone_on(goal, live)
@@ -33,7 +32,7 @@ fn has_gone_on(goal: &UndoGoal, live: &ObjectSet) -> bool {
     if name.kind == NAMESPACE {
         return live.get(name).map(Value::uid) == goal.application.objects.get(name).map(Value::uid);
     }
-    matches!(goal.data, DataTarget::Before(_)) && goal.copied_from.is_none() && anchor(live, name).is_some()
+    goal.rewinds() && goal.copied_from.is_none() && anchor(live, name).is_some()
 }
 
 /// Whether the subject is a ServiceAccount that this recovery creates. Nobody has a token for that.

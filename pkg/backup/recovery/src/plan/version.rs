@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use apimachinery::meta::ObjectExt as _;
-use jiff::SignedDuration;
 use serde_json::Value;
 
 use super::application::Application;
 use super::helm;
-use super::objects::{ObjectName, ObjectSet, RELEASE, created, has_same_pods};
+use super::objects::{ObjectName, ObjectSet, RELEASE, has_same_pods};
 
 pub fn images_of(workload: &Value) -> BTreeSet<&str> {
     workload_needs::pod_spec(workload)
@@ -16,14 +15,6 @@ pub fn images_of(workload: &Value) -> BTreeSet<&str> {
         .iter()
         .map(|container| container.str_at("image"))
         .collect()
-}
-
-pub(super) struct HelmRollback {
-    pub release: ObjectName,
-    /// The revision to which it has returned.
-    pub target: u32,
-    /// The time since the first upgrade that it takes back.
-    pub delay: SignedDuration,
 }
 
 impl Application {
@@ -34,12 +25,12 @@ impl Application {
     }
 
     /// Whether the workloads that both have run the same pods. One that was deleted makes no other version.
-    pub(super) fn has_pods_of(&self, other: &Self) -> bool {
+    fn has_pods_of(&self, other: &Self) -> bool {
         self.workloads().all(|(name, own)| other.objects.get(name).is_none_or(|theirs| has_same_pods(own, theirs)))
     }
 
     /// Whether both expect the same data. A rollback has the version of the revision to which it went back.
-    pub(super) fn has_version_of(&self, other: &Self) -> bool {
+    pub fn has_version_of(&self, other: &Self) -> bool {
         let has_same_release = |(release, own): (&ObjectName, &Value)| {
             helm::last_record(&other.objects, release).is_none_or(|theirs| helm::has_same_contents(own, theirs))
         };
@@ -60,24 +51,15 @@ impl Application {
         self.records().any(|(_, record)| helm::installed_by(record).iter().any(is_it))
     }
 
-    /// Whether a workload of its release was missing at that time, and exists in `present`. Many charts have their users
-    /// delete a StatefulSet just before a major upgrade.
-    pub(super) fn lacks_workload_of(&self, present: &Self) -> bool {
-        present.workloads().any(|(name, _)| !self.objects.has(name) && self.installs(name))
+    /// Whether its workloads are the very objects of `other`, and not those of another installation.
+    pub fn is_installation_of(&self, other: &ObjectSet) -> bool {
+        self.workloads().all(|(name, own)| other.get(name).is_some_and(|theirs| theirs.uid() == own.uid()))
     }
 
-    pub(super) fn revision_of(&self, release: &ObjectName) -> Option<u32> {
-        helm::last_record(&self.objects, release).map(helm::revision)
-    }
-
-    /// The `helm rollback` that has made this version. `live` has the earlier records.
-    pub(super) fn helm_rollback(&self, live: &ObjectSet) -> Option<HelmRollback> {
-        self.records().find_map(|(release, record)| {
-            let target = helm::rollback_target(record)?;
-            let undone = helm::records(live, release).into_iter().filter(|other| helm::revision(other) > target);
-            let upgraded = created(undone.min_by_key(|other| helm::revision(other))?)?;
-            Some(HelmRollback { release: release.clone(), target, delay: created(record)?.duration_since(upgraded) })
-        })
+    /// The commands that set its upgraded releases back, and leave the data alone.
+    pub fn helm_rollbacks(&self) -> Vec<String> {
+        let upgraded = self.records().filter(|(_, record)| helm::revision(record) > 1);
+        upgraded.map(|(release, _)| format!("helm rollback -n {} {}", release.namespace, release.name)).collect()
     }
 
     /// Helm's revisions, such as `3`. It is empty without a release.

@@ -12,7 +12,7 @@ use volume_api::volume::{LocalVolume, OPERATION};
 use volume_binding::SELECTED_NODE;
 
 use super::application::{Application, anchor};
-use super::data::{DataRequest, DataTarget, WantedClaim};
+use super::data::{DataRequest, WantedClaim};
 use super::goal::UndoGoal;
 use super::needs::NeedGraph;
 use super::objects::{
@@ -44,6 +44,10 @@ pub struct WritePlan {
     pub steps: Vec<(ObjectAction, ImportedObject)>,
     /// The objects among those to set back that are deleted and created again, because the changed fields are immutable.
     pub recreated: BTreeSet<ObjectName>,
+    /// The objects that nobody has written since. They need no step.
+    pub untouched: BTreeSet<ObjectName>,
+    /// The workloads of operators that read something which is set back. Their pods are deleted, since they cannot be stopped.
+    pub restarted: Vec<ImportedObject>,
     pub claims: Vec<WantedClaim>,
     /// No new pod mounts these until the objects are back.
     pub held: Vec<LocalVolume>,
@@ -72,14 +76,14 @@ impl WritePlan {
 
             let current = live.get(name);
             let is_own = application.own.contains(name) && !(current.is_some() && shared.contains(name));
-            let action = match current {
-                None => ObjectAction::Create,
-                Some(current) if current.is_deleting() => return Err(deleting(current, live)),
-                Some(current) if !name.can_be_set_back() || contents(current) == contents(object) => ObjectAction::Keep,
-                Some(_) if is_own && goal.sets_back => ObjectAction::SetBack,
-                Some(_) => ObjectAction::Leave,
-            };
+            let is_untouched = live.saved(name).is_some_and(|current| current.is_same_write(saved));
+            if is_untouched && name.kind != CLAIM && !object.is_deleting() && !import::managers::is_unfinished(object) {
+                plan.untouched.insert(name.clone());
+                continue;
+            }
 
+            let object = &*saved.whole();
+            let action = action_for(goal, live, name, object, is_own)?;
             let is_written = matches!(action, ObjectAction::Create | ObjectAction::SetBack);
             if is_written && permissions::returns_only_by_name(goal, live, name, object) {
                 plan.note_permission(goal, name);
@@ -98,7 +102,7 @@ impl WritePlan {
         }
 
         plan.add_unknown_claims(goal);
-        if let Some(present) = present.filter(|_| goal.sets_back) {
+        if let Some(present) = present {
             plan.delete_additions(goal, &present);
         }
         plan.note_release(application, live);
@@ -109,8 +113,8 @@ impl WritePlan {
     /// Returns the releases that get a new revision in place of their saved records.
     fn roll_releases_back(&mut self, goal: &UndoGoal, live: &ObjectSet) -> Result<Vec<ObjectName>, RecoveryError> {
         let saved = &goal.application.objects;
-        let records = saved.all().map(|(_, it)| &it.object).filter(|it| goal.sets_back && helm::is_record(it));
-        let releases: BTreeSet<_> = records.filter_map(helm::release_of).collect();
+        let records = saved.all().map(|(_, it)| &it.object).filter(|it| helm::is_record(it));
+        let releases: BTreeSet<_> = records.filter_map(helm::release_of).filter(|it| goal.takes_back(it)).collect();
 
         let mut rolled_back = Vec::new();
         for release in releases {
@@ -169,9 +173,8 @@ impl WritePlan {
         let name = ObjectName::of(saved);
         let current = live.get(&name);
         if current.is_some() && !is_own && goal.copied_from.is_none() {
-            if let DataTarget::Before(time) = goal.data {
-                let command = format!("{} --to {time}", name.command());
-                self.notes.push(format!("{name} keeps its data, because others use it too; `{command}` takes it back"));
+            if goal.data.is_of_a_time() {
+                self.notes.push(format!("{name} keeps its data, because others use it too; name it to take it back"));
             }
             return;
         }
@@ -184,13 +187,11 @@ impl WritePlan {
             remove_annotation(&mut claim.body, SELECTED_NODE);
         }
 
-        let is_replaced = current.is_none_or(|current| current.uid() != saved.uid());
         self.claims.push(WantedClaim {
             key: ObjectKey::new(&name.namespace, &name.name),
             target: goal.data.clone(),
             had_volume: !volume.name.is_empty() || goal.copied_from.is_some(),
-            takes_earlier_volume: goal.application.has_name(&name)
-                || is_replaced && goal.application.name.kind != NAMESPACE,
+            takes_earlier_volume: goal.application.name.kind != NAMESPACE,
             volume: volume.name,
             is_retained,
             copied_from: goal.copied_from.clone(),
@@ -202,8 +203,8 @@ impl WritePlan {
     fn delete_additions(&mut self, goal: &UndoGoal, present: &Application) {
         for (name, saved) in present.objects.all().filter(|(name, _)| !goal.application.objects.has(name)) {
             let object = &saved.object;
-            let is_installed =
-                helm::release_of(object).is_some_and(|it| present.has_name(&it)) && controller_of(object).is_none();
+            let is_installed = helm::release_of(object).is_some_and(|it| present.has_name(&it) && goal.takes_back(&it))
+                && controller_of(object).is_none();
             if !is_installed || helm::is_record(object) || object.is_deleting() {
                 continue;
             }
@@ -244,15 +245,17 @@ impl WritePlan {
     }
 
     pub fn does(&self, action: ObjectAction, name: &ObjectName) -> bool {
-        self.objects(action).any(|object| ObjectName::of(&object.body) == *name)
+        self.objects(action).any(|object| object.body.name() == name.name && ObjectName::of(&object.body) == *name)
     }
 
     pub fn has_work(&self) -> bool {
         self.steps.iter().any(|(action, _)| !matches!(action, ObjectAction::Keep | ObjectAction::Leave))
     }
 
-    pub fn data_request(&self, id: &str, machine_is_off: bool) -> DataRequest {
-        DataRequest { id: id.to_owned(), claims: self.claims.clone(), alone: !self.covers_namespace, machine_is_off }
+    /// The other PVCs of a pod come along with one that the user has named alone. An application names all of its own.
+    pub fn data_request(&self, goal: &UndoGoal, id: &str, machine_is_off: bool) -> DataRequest {
+        let alone = !self.covers_namespace && !goal.application.is_only_data();
+        DataRequest { id: id.to_owned(), claims: self.claims.clone(), alone, machine_is_off, ..DataRequest::default() }
     }
 
     /// The hand-written volumes that will exist when the operations begin.
@@ -260,6 +263,29 @@ impl WritePlan {
         let volumes = self.objects(ObjectAction::Create).filter(|it| kind_of(&it.body) == VOLUME);
         volumes.filter_map(|it| LocalVolume::of(apimachinery::json::from_value(&it.body).ok()?).ok()).collect()
     }
+}
+
+/// `saved` is the whole object of the goal. `is_own` says that no other application uses it, then or now.
+fn action_for(
+    goal: &UndoGoal,
+    live: &ObjectSet,
+    name: &ObjectName,
+    saved: &Value,
+    is_own: bool,
+) -> Result<ObjectAction, RecoveryError> {
+    let Some(current) = live.saved(name) else { return Ok(ObjectAction::Create) };
+    if current.object.is_deleting() {
+        return Err(deleting(&current.object, live));
+    }
+    if !name.can_be_set_back() || contents(&current.whole()) == contents(saved) {
+        return Ok(ObjectAction::Keep);
+    }
+
+    // `helm uninstall --keep-history` leaves the record, and the release is missing all the same.
+    let is_uninstalled = helm::is_record(&current.object) && helm::is_uninstalled(&current.object);
+    let is_password = name.kind == "secret" && goal.with_data.contains(name);
+    let goes_back = is_password || is_own && (goal.takes_back(name) || is_uninstalled);
+    Ok(if goes_back { ObjectAction::SetBack } else { ObjectAction::Leave })
 }
 
 /// Whether a live record belongs to another installation than the saved record of the same revision.

@@ -1,70 +1,126 @@
-//! The recovery of an application or a namespace while the cluster runs. [`application`] and [`namespace`] choose the goal;
-//! this module plans the way there, and carries the plan out.
+//! A recovery in one namespace while the cluster runs. [`choosing`] finds the sources, [`planner`] plans the way there, and
+//! this module carries the plan out. [`missing_data`] does the same for the lost PVCs of all namespaces.
 
-mod application;
-mod namespace;
+mod choosing;
+mod missing_data;
+mod planner;
 
-use std::time::Duration;
-
-use apimachinery::meta::ObjectExt as _;
 use backup_coverage::{CoverageGap, RunningWorkload};
+use component_base::programs::shell_word;
 use futures::future::LocalBoxFuture;
-use import::ResourceType;
-use serde_json::json;
+use jiff::Timestamp;
+use volume_api::backup_request::backup_id;
 use volume_api::volume::LocalVolume;
 
-pub use self::application::UndoRequest;
-pub use self::namespace::NamespaceSource;
-use crate::context::{Patience, RecoveryContext, RunningCluster};
-use crate::effects::dry_run::DryRun;
+pub use self::choosing::BackupList;
+pub use self::missing_data::MissingData;
+use self::planner::UndoPlanner;
+use crate::context::{RecoveryContext, RunningCluster};
 use crate::effects::objects::{PlanWriter, mark_namespace};
 use crate::effects::{self, hold};
 use crate::error::RecoveryError;
-use crate::facts::{backups, hand_written, objects, volumes};
-use crate::mark;
-use crate::plan::application::{Application, anchor};
-use crate::plan::choice::{ChosenGoal, UndoOrigin, VersionRow};
-use crate::plan::data::{DataPlan, time_of_id};
-use crate::plan::goal::{UndoGoal, running_with};
-use crate::plan::hold::volumes_in;
-use crate::plan::mismatch::Mismatch;
-use crate::plan::objects::{CLAIM, NAMESPACE, ObjectName, ObjectSet, RECOVERED, command_for};
+use crate::facts::objects::LiveObjects;
+use crate::facts::states::SavedState;
+use crate::mark::RecoveryMark;
+use crate::plan::data::{DataPlacement, DataPlan};
+use crate::plan::goal::UndoGoal;
+use crate::plan::objects::{CLAIM, ObjectName, command_for};
 use crate::plan::writes::WritePlan;
 
-/// The time for the pods of a deleted application to end, and for its PVCs to follow.
-const DELETION_LIMIT: Duration = Duration::from_secs(120);
+/// What the user has asked for.
+pub enum Wanted {
+    /// What is missing returns, and data from a backup brings its objects along.
+    Missing,
+    /// The same, but with the newest objects.
+    Latest,
+    /// The missing objects return from this snapshot, which the user has named by this word.
+    Snapshot(String, SavedState),
+    /// Objects and data go back to a point in time. PVCs alone need no state of it.
+    Moment(Timestamp, Option<SavedState>),
+    /// Objects and data go back to a backup, or a PVC to any of its versions.
+    Version(String),
+}
+
+pub struct UndoRequest {
+    /// A namespace, or one or more applications of a namespace.
+    pub names: Vec<ObjectName>,
+    pub wanted: Wanted,
+    /// The namespace for a copy.
+    pub into: Option<String>,
+    pub placement: DataPlacement,
+}
+
+impl UndoRequest {
+    pub fn new(names: Vec<ObjectName>, wanted: Wanted) -> Self {
+        Self { names, wanted, into: None, placement: DataPlacement::default() }
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.names.first().map_or("", ObjectName::home)
+    }
+
+    pub fn is_only_data(&self) -> bool {
+        self.names.iter().all(|name| name.kind == CLAIM)
+    }
+
+    /// The same text for all runs that ask for the same thing.
+    pub fn command(&self) -> String {
+        command_for(&self.names) + &self.flags()
+    }
+
+    /// Each flag has a space before it.
+    fn flags(&self) -> String {
+        let wanted = match &self.wanted {
+            Wanted::Missing => String::new(),
+            Wanted::Latest => " --to latest".to_owned(),
+            Wanted::Snapshot(word, _) => format!(" {}", shell_word(word)),
+            Wanted::Moment(time, _) => format!(" --to {time}"),
+            Wanted::Version(id) => format!(" --version {}", shell_word(id)),
+        };
+        let DataPlacement { new_claim, node, salvage } = &self.placement;
+        let values = [("into", &self.into), ("as", new_claim), ("node", node)].into_iter();
+        let values = values.filter_map(|(flag, value)| Some(format!(" --{flag} {}", shell_word(value.as_ref()?))));
+        [wanted].into_iter().chain(values).chain(salvage.then(|| " --salvage".to_owned())).collect()
+    }
+}
 
 pub struct Undo {
     pub goal: UndoGoal,
-    pub origin: UndoOrigin,
-    /// The list from which the user can choose another goal.
-    pub rows: Vec<VersionRow>,
+    /// One sentence for each source of objects.
+    pub origins: Vec<String>,
     pub objects: WritePlan,
     pub data: DataPlan,
     /// The workloads that should run afterwards.
     pub ran: Vec<RunningWorkload>,
     /// The data of its workloads that has no backup, apart from PVCs.
     pub gaps: Vec<CoverageGap>,
-    pub mismatches: Vec<Mismatch>,
     /// The command of another recovery in the namespace.
     pub other_unfinished: Option<String>,
-    run: RecoveryRun,
+    mark: RecoveryMark,
+    /// An earlier run has begun it.
+    is_resumed: bool,
+    /// That run has backed up what it replaces.
+    has_backup_before: bool,
     /// The volumes that a recovery with another goal has held, and that no unfinished one needs.
     left_held: Vec<LocalVolume>,
 }
 
-/// What all runs of one recovery have in common.
-struct RecoveryRun {
-    id: String,
-    /// An earlier run has begun it.
-    is_resumed: bool,
-    /// The key and the value of the annotation that the namespace has until the recovery ends.
-    mark: (String, String),
-}
-
 impl Undo {
+    pub fn plan<'a>(
+        context: &'a RecoveryContext,
+        running: &'a RunningCluster,
+        request: &'a UndoRequest,
+    ) -> LocalBoxFuture<'a, Result<Self, RecoveryError>> {
+        Box::pin(async move { UndoPlanner::new(context, running, request).await?.plan().await })
+    }
+
     pub fn has_work(&self) -> bool {
-        self.run.is_resumed || self.data.has_work() || self.objects.has_work()
+        self.is_resumed || self.data.has_work() || self.objects.has_work()
+    }
+
+    /// Whether it creates objects that come from an earlier state.
+    pub fn is_from_snapshot_or_backup(&self) -> bool {
+        !self.origins.is_empty() && self.mark.choice.with_data.is_empty()
     }
 
     /// Fails if the cluster would refuse a part of the plan.
@@ -81,141 +137,44 @@ impl Undo {
         running: &'a RunningCluster,
     ) -> LocalBoxFuture<'a, Result<Option<String>, RecoveryError>> {
         Box::pin(async move {
-            let namespace = self.goal.application.namespace();
-            let (key, value) = &self.run.mark;
+            let (plan, namespace) = (&self.objects, self.goal.application.namespace());
+            let key = self.mark.names[0].recovery_mark();
             // An operation alone is either completed or rolled back, also without this process.
-            let plan = &self.objects;
-            if plan.has_work() || !plan.held.is_empty() || plan.covers_namespace || self.goal.copied_from.is_some() {
-                mark_namespace(&running.api, namespace, key, Some(value)).await?;
+            if plan.has_work() || !plan.held.is_empty() || self.goal.copied_from.is_some() {
+                mark_namespace(&running.api, namespace, &key, Some(&serde_json::to_string(&self.mark)?)).await?;
             }
 
+            let live = LiveObjects::new(context, &running.api).await?;
             let mut writer = PlanWriter::new(&running.api, plan);
             hold::set(&running.client, &plan.held, true).await?;
             writer.stop().await?;
-            let way_back = self.back_up_first(context, running).await?;
+            let has_backup = self.back_up_first(context, running).await?;
             writer.before_data(&self.data).await?;
             effects::data::run(context, &running.client, &self.data).await?;
-            writer.after_data(self.run.is_resumed).await?;
-            hold::end(context, running, &self.goal, plan).await?;
+            writer.after_data(self.is_resumed).await?;
+            hold::end(&live, running, &self.goal, plan).await?;
             writer.start().await?;
             hold::set(&running.client, &self.left_held, false).await?;
 
-            let live = objects::live(context, &running.api).await?;
-            plan.check_outcome(&self.goal, &live)?;
-            for name in self.goal.application.names() {
-                note_recovery(running, &live, name).await?;
-            }
-            mark_namespace(&running.api, namespace, key, None).await?;
-            Ok(way_back)
+            plan.check_outcome(&self.goal, &live.in_namespace(namespace).await?)?;
+            mark_namespace(&running.api, namespace, &key, None).await?;
+            // The restore of a PVC alone prints its own way back.
+            let has_way_back = has_backup && !self.goal.application.is_only_data();
+            let id = backup_id(namespace, &self.mark.id);
+            Ok(has_way_back.then(|| format!("{} --version {id}", command_for(&self.mark.names))))
         })
     }
 
-    /// Saves the objects and the data that the recovery replaces. All runs of a recovery share that backup.
-    async fn back_up_first(
-        &self,
-        context: &RecoveryContext,
-        running: &RunningCluster,
-    ) -> Result<Option<String>, RecoveryError> {
-        let claims = Vec::from_iter(self.objects.claims.iter().map(|claim| claim.key.clone()));
-        let backup = if self.data.has_begun {
-            backups::before_restore(context, running, &claims, time_of_id(&self.run.id)).await?
-        } else if self.data.replaces_data() {
-            let backup = effects::data::back_up_first(&running.client, &claims, &self.run.id).await?;
-            backup.warnings.iter().for_each(|warning| context.observer.warn(warning));
-            backup.id
-        } else {
-            None
-        };
-
-        // The restore of a PVC alone prints its own way back.
-        let application = &self.goal.application;
-        let backup = backup.filter(|_| !application.is_only_data());
-        Ok(backup.map(|id| format!("{} --version {id}", command_for(application.names()))))
-    }
-}
-
-/// Writes the annotation [`RECOVERED`].
-async fn note_recovery(running: &RunningCluster, live: &ObjectSet, name: &ObjectName) -> Result<(), RecoveryError> {
-    if name.kind == NAMESPACE {
-        let revision = objects::live_revision(&running.api).await?.to_string();
-        return Ok(mark_namespace(&running.api, &name.name, RECOVERED, Some(&revision)).await?);
-    }
-
-    let saved =
-        anchor(live, name).and_then(|object| live.saved(&ObjectName::of(object))).filter(|_| name.kind != CLAIM);
-    if let Some((application, saved)) = Application::find(live, name).zip(saved) {
-        let path = ResourceType::built_in(saved.object.api_version(), &saved.plural).path(&saved.object);
-        let patch = json!({"metadata": {"annotations": {RECOVERED: application.digest()}}});
-        running.api.send("PATCH", &path, &patch).await?;
-    }
-    Ok(())
-}
-
-struct UndoPlanner<'a> {
-    context: &'a RecoveryContext,
-    running: &'a RunningCluster,
-    live: ObjectSet,
-}
-
-impl<'a> UndoPlanner<'a> {
-    async fn new(context: &'a RecoveryContext, running: &'a RunningCluster) -> Result<Self, RecoveryError> {
-        Ok(Self { context, running, live: objects::live(context, &running.api).await? })
-    }
-
-    /// Plans the objects and the data, and has the API try each write.
-    async fn plan(&mut self, chosen: ChosenGoal, run: RecoveryRun) -> Result<Undo, RecoveryError> {
-        let Self { context, running, .. } = *self;
-        let ChosenGoal { goal, origin, notes, .. } = chosen;
-        let mut objects = self.plan_objects(&goal).await?;
-        objects.notes.extend(notes);
-        hand_written::note_in_plan(context, running, &mut objects).await?;
-        let request = objects.data_request(&run.id, context.machine_is_off);
-        let data = volumes::plan_claims(context, running, &request, &objects.new_volumes()).await?;
-
-        let mut dry_run = DryRun::new(&running.api, &self.live);
-        dry_run.try_objects(&mut objects).await?;
-        objects.hold_workloads(&goal, &self.live, &data.refilled());
-        dry_run.try_stops(&objects).await?;
-        objects.refusals = dry_run.refusals;
-
-        // Only the recovery that has stopped a workload knows in which form it may start.
-        let namespace = goal.application.namespace();
-        let other =
-            mark::all_in(&self.live, namespace).into_iter().find(|it| it.key != run.mark.0).map(|it| it.command);
-        if let (Some(other), true) = (&other, objects.is_held_already() && !run.is_resumed) {
-            return Err(RecoveryError::OtherUndo { namespace: namespace.to_owned(), command: other.clone() });
+    /// Saves the objects and the data that the recovery replaces, and returns whether that backup is whole. All runs of a
+    /// recovery share it.
+    async fn back_up_first(&self, context: &RecoveryContext, running: &RunningCluster) -> Result<bool, RecoveryError> {
+        if self.data.has_begun || !self.data.replaces_data() {
+            return Ok(self.has_backup_before);
         }
-        let mut left_held = volumes_in(&self.live, namespace);
-        left_held.retain(|volume| volume.record.awaits_objects && other.is_none());
-
-        let ran = if goal.application.is_only_data() {
-            running_with(&self.live, &data.refilled())
-        } else {
-            goal.running(&self.live)
-        };
-        let mismatches = match goal.copied_from {
-            Some(_) => Vec::new(),
-            None => backups::mismatches(context, running, &objects.outcome(&self.live), &data.promised).await?,
-        };
-        let gaps = goal.gaps();
-        let rows = Vec::new();
-        Ok(Undo { goal, origin, rows, objects, data, ran, gaps, mismatches, other_unfinished: other, run, left_held })
-    }
-
-    async fn plan_objects(&mut self, goal: &UndoGoal) -> Result<WritePlan, RecoveryError> {
-        let patience = Patience::of(DELETION_LIMIT);
-        let mut reported = None;
-        loop {
-            objects::match_versions(&self.running.api, &goal.application.objects, &mut self.live).await?;
-            match WritePlan::of(goal, &self.live) {
-                Err(RecoveryError::Deleting(object)) if patience.lasts().await => {
-                    if reported.replace(object.clone()).as_ref() != Some(&object) {
-                        self.context.observer.report(&format!("Waiting until the deletion of the {object} has ended."));
-                    }
-                    self.live = objects::live(self.context, &self.running.api).await?;
-                }
-                outcome => return outcome,
-            }
-        }
+        let mut claims = self.data.refilled();
+        claims.extend(self.objects.claims.iter().map(|claim| claim.key.clone()));
+        let backup = effects::data::back_up_first(&running.client, &claims, &self.mark.id).await?;
+        backup.warnings.iter().for_each(|warning| context.observer.warn(warning));
+        Ok(backup.is_whole)
     }
 }
