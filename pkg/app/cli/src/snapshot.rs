@@ -62,11 +62,13 @@ pub fn run(
                 restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
             }
             SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
-                let archive = source::read_and_warn(&source, &snapshots.directory()).await?.archive;
+                let filter = &|key: &[u8]| export::needs_key(namespace.as_deref(), key);
+                let archive = source::read_part_and_warn(&source, &snapshots.directory(), filter).await?.archive;
                 let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
-                let export = export::export(&archive.state, keys, namespace.as_deref())?;
-                export.notes.iter().for_each(|note| eprintln!("note: {note}"));
-                print!("{}", export.yaml);
+                let output = std::io::BufWriter::new(std::io::stdout().lock());
+                for note in export::export(&archive.state, keys, namespace.as_deref(), output)? {
+                    eprintln!("note: {note}");
+                }
                 Ok(())
             }
             SnapshotCommand::Drill(options) => drill::run(options, &snapshots.directory()).await,

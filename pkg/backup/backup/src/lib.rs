@@ -34,7 +34,7 @@ mod server_files;
 mod start;
 pub mod timeline;
 
-pub use archive::{Archive, ArchiveError, SnapshotContents, SnapshotHeader};
+pub use archive::{ALL_KEYS, Archive, ArchiveError, KeyFilter, SnapshotContents, SnapshotHeader};
 pub use error::Error;
 pub use health::BackupHealth;
 pub use keeper::SnapshotKeeper;

@@ -52,5 +52,5 @@ pub fn open(directory: &Path) -> Result<Archive, Error> {
         start,
         ..SnapshotHeader::default()
     };
-    Ok(Archive { header, files, state: found.state })
+    Ok(Archive { header, files, state: found.state, omitted: Default::default() })
 }

@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use mvcc::SnapshotBuilder;
 
 use crate::age::is_in_future;
-use crate::archive::Archive;
 use crate::archive::segment::{KeyChange, SegmentStep};
+use crate::archive::{Archive, KeyFilter, OmittedRecords};
 
 /// A restore may lack the changes of this many milliseconds before its moment.
 const PRECISION: i64 = 1000;
@@ -30,8 +30,11 @@ pub enum MissingHistory {
     Differs(Timestamp),
 }
 
-pub struct LogReplay {
+pub struct LogReplay<'a> {
     archive: Archive,
+    filter: KeyFilter<'a>,
+    /// The records that the filter has left out, after the last step.
+    omitted: OmittedRecords,
     /// In Unix milliseconds, like the next; `None` for the end of the archive.
     wanted: Option<i64>,
     reached: i64,
@@ -48,11 +51,22 @@ fn time(millis: i64) -> Timestamp {
     Timestamp::from_second(millis.saturating_add(999) / 1000).unwrap_or_default()
 }
 
-impl LogReplay {
-    pub fn new(archive: Archive, wanted: Option<Timestamp>) -> Self {
+impl<'a> LogReplay<'a> {
+    /// `filter` is the one with which the archive was read.
+    pub fn new(archive: Archive, filter: KeyFilter<'a>, wanted: Option<Timestamp>) -> Self {
         let reached = i64::try_from(archive.header.created).unwrap_or(0).saturating_add(1).saturating_mul(1000);
         let now = Some(Timestamp::now()).filter(|now| wanted <= Some(*now)).map(Timestamp::as_second);
-        Self { archive, wanted: wanted.map(Timestamp::as_millisecond), reached, next: None, dated: None, now }
+        let omitted = OmittedRecords::clone(&archive.omitted);
+        Self {
+            archive,
+            filter,
+            omitted,
+            wanted: wanted.map(Timestamp::as_millisecond),
+            reached,
+            next: None,
+            dated: None,
+            now,
+        }
     }
 
     fn is_misdated(&self, millis: i64) -> bool {
@@ -100,12 +114,14 @@ impl LogReplay {
         let mut builder = SnapshotBuilder::from(self.archive.state.clone());
         for change in step.changes {
             match change {
-                KeyChange::Put(record) => builder.share(record),
-                KeyChange::Delete(key) => builder.remove(&key),
+                KeyChange::Put(record) if (self.filter)(record.key()) => builder.share(record),
+                KeyChange::Put(record) => self.omitted.put(&record),
+                KeyChange::Delete(key) if (self.filter)(&key) => builder.remove(&key),
+                KeyChange::Delete(key) => self.omitted.delete(&key),
             }
         }
         let state = builder.finish(step.to);
-        if state.digest().to_string() != step.digest {
+        if self.omitted.digest_with(&state).to_string() != step.digest {
             return Err(MissingHistory::Differs(time(step.ended)));
         }
         if self.is_misdated(step.ended) {
@@ -114,7 +130,8 @@ impl LogReplay {
             self.dated = None;
             self.reached = if self.is_misdated(self.reached) { step.ended } else { step.ended.max(self.reached) };
         }
-        (self.archive.header.revision, self.archive.header.objects) = (step.to, state.len() as u64);
+        (self.archive.header.revision, self.archive.header.objects) =
+            (step.to, (state.len() + self.omitted.count()) as u64);
         (self.archive.state, self.next) = (state, None);
         if let Some(files) = step.files {
             self.archive.files = files;
@@ -156,7 +173,7 @@ mod tests {
     use mvcc::{EventKind, HistoryLimits, Operation, Snapshot, Store, Transaction, TransactionOutcome};
 
     use super::*;
-    use crate::archive::{SnapshotHeader, segment};
+    use crate::archive::{self, ALL_KEYS, SnapshotContents, SnapshotHeader, segment};
 
     /// Step n ends at second 10 n: it writes the key `n` and deletes the key before. Also returns all states.
     fn history() -> (Vec<SegmentStep>, Vec<Snapshot>) {
@@ -188,8 +205,20 @@ mod tests {
     }
 
     fn replay(base: &Snapshot, segments: &[&[SegmentStep]], second: Option<i64>) -> Result<Archive, MissingHistory> {
-        let archive = Archive { header: SnapshotHeader::default(), files: Vec::new(), state: base.clone() };
-        let mut replay = LogReplay::new(archive, second.map(|second| time(second * 1000)));
+        replay_part(base, ALL_KEYS, segments, second)
+    }
+
+    fn replay_part(
+        base: &Snapshot,
+        filter: KeyFilter<'_>,
+        segments: &[&[SegmentStep]],
+        second: Option<i64>,
+    ) -> Result<Archive, MissingHistory> {
+        let contents = SnapshotContents { header: SnapshotHeader::default(), files: Vec::new(), state: base.clone() };
+        let mut file = Vec::new();
+        archive::write(&mut file, &contents, |_| Ok(())).unwrap();
+        let archive = archive::read_part(&file[..], filter).unwrap();
+        let mut replay = LogReplay::new(archive, filter, second.map(|second| time(second * 1000)));
         for steps in segments.iter().filter(|steps| !steps.is_empty()) {
             if replay.needs(steps[0].from) {
                 let mut bytes = Vec::new();
@@ -210,6 +239,21 @@ mod tests {
             assert_eq!(found.state.digest(), states[count].digest(), "{second:?}");
             assert_eq!(found.files.len(), usize::from(count >= 3));
         }
+    }
+
+    #[test]
+    fn a_part_has_only_its_keys_and_notices_a_lost_change_of_any_other() {
+        let (mut steps, states) = history();
+        let only_two: KeyFilter<'_> = &|key| key == b"/2";
+        for (second, kept) in [(10, 0), (20, 1), (30, 0)] {
+            let found = replay_part(&states[1], only_two, &[&steps], Some(second.max(11))).unwrap();
+            assert_eq!((found.state.len(), found.header.objects, found.is_whole()), (kept, 1, kept == 1));
+        }
+        steps[3].changes.pop();
+        assert_eq!(
+            replay_part(&states[1], only_two, &[&steps], None).err(),
+            Some(MissingHistory::Differs(time(40_000)))
+        );
     }
 
     #[test]

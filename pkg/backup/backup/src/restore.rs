@@ -16,7 +16,7 @@ pub use raft::DAMAGE_REMEDY;
 use raft::offline;
 pub use raft::offline::PeerMember;
 
-use crate::archive::{self, Archive, ArchiveError};
+use crate::archive::{self, ALL_KEYS, Archive, ArchiveError, KeyFilter};
 use crate::error::Error;
 pub use crate::place::ReplacedDataDir;
 use crate::place::{kept, move_aside, take_place};
@@ -59,8 +59,13 @@ pub struct RestoreOutcome {
 
 /// Reads and checks a snapshot.
 pub fn open(path: &Path) -> Result<Archive, Error> {
+    open_part(path, ALL_KEYS)
+}
+
+/// Checks a whole snapshot, and keeps the objects that `filter` chooses.
+pub fn open_part(path: &Path, filter: KeyFilter<'_>) -> Result<Archive, Error> {
     let file = File::open(path).map_err(Error::io(path))?;
-    archive::read(BufReader::with_capacity(1 << 20, file)).map_err(Error::archive(path))
+    archive::read_part(BufReader::with_capacity(1 << 20, file), filter).map_err(Error::archive(path))
 }
 
 /// Replaces the data directory's cluster by the one in the snapshot `archive`, read from `path`. No server may run on the
@@ -73,6 +78,7 @@ pub fn restore(
     now: u64,
     done: &mut dyn FnMut(String),
 ) -> Result<RestoreOutcome, Error> {
+    assert!(archive.is_whole(), "a part of a snapshot must not replace a store");
     if rehearsal::is_marked(data_dir) {
         rehearsal::drop_nodes(&mut archive);
     }
@@ -115,7 +121,7 @@ fn build(
     now: u64,
     done: &mut dyn FnMut(String),
 ) -> Result<RestoreOutcome, Error> {
-    let Archive { header, mut files, state } = archive;
+    let Archive { header, mut files, state, .. } = archive;
     let Some(token) = files.iter().position(|(name, _)| name == TOKEN) else {
         let detail = "it has no server token".to_owned();
         return Err(Error::archive(path)(ArchiveError::Damaged { offset: 0, detail }));

@@ -1,8 +1,10 @@
 //! The fields that a cluster creates itself.
 
 use apimachinery::patch::Pointer;
+use apimachinery::tree::text;
 use serde_json::Value;
 
+use crate::core_object;
 use crate::selection::built_in_kind;
 
 const OF_ALL: [&str; 9] = [
@@ -45,7 +47,7 @@ pub fn remove_assigned(object: &mut Value) {
 }
 
 /// Removes the fields that the cluster assigns.
-pub fn cleaned(mut object: Value, volumes: &[Value], notes: &mut Vec<String>) -> Value {
+pub fn cleaned(mut object: Value, state: &mvcc::Snapshot, notes: &mut Vec<String>) -> Value {
     let spec = &object["spec"];
     let has_pods = |count: &&str| object["status"][count].as_u64().is_some_and(|count| count > 0);
     if built_in_kind(&object) == "Job" && ["active", "succeeded", "failed"].iter().any(has_pods) {
@@ -53,7 +55,7 @@ pub fn cleaned(mut object: Value, volumes: &[Value], notes: &mut Vec<String>) ->
     }
     let assigned: &[&str] = match built_in_kind(&object) {
         "Service" if spec["clusterIP"] != "None" => &["/spec/clusterIP", "/spec/clusterIPs"],
-        "PersistentVolumeClaim" if spec["volumeName"].is_string() => of_claim(&object, volumes, notes),
+        "PersistentVolumeClaim" if spec["volumeName"].is_string() => of_claim(&object, state, notes),
         _ => &[],
     };
     assigned.iter().chain(&[LAST_APPLIED]).for_each(|pointer| remove(&mut object, pointer));
@@ -61,10 +63,10 @@ pub fn cleaned(mut object: Value, volumes: &[Value], notes: &mut Vec<String>) ->
     object
 }
 
-fn of_claim(claim: &Value, volumes: &[Value], notes: &mut Vec<String>) -> &'static [&'static str] {
+fn of_claim(claim: &Value, state: &mvcc::Snapshot, notes: &mut Vec<String>) -> &'static [&'static str] {
     let name = &claim["metadata"]["name"];
     let volume = &claim["spec"]["volumeName"];
-    let found = volumes.iter().find(|one| one["metadata"]["name"] == *volume);
+    let found = core_object(state, "persistentvolumes", text(volume));
     if found.is_some_and(|found| found["spec"]["persistentVolumeReclaimPolicy"] == "Retain") {
         notes.push(format!(
             "the PVC {name} asks for the volume {volume}; if that is Released, its spec.claimRef keeps the PVC out, and `coracle recover` binds them again"

@@ -2,7 +2,11 @@
 //!
 //! It leaves out the objects and fields that the cluster creates itself. It must not know HTTP, flags or files.
 
+use std::io::{self, Write};
+use std::sync::Arc;
+
 use apimachinery::meta::ObjectExt as _;
+use mvcc::Record;
 use serde_json::Value;
 use storage::Encryption;
 
@@ -55,12 +59,8 @@ pub enum Error {
     Unreadable(String),
     #[error("cannot write YAML: {0}")]
     Yaml(String),
-}
-
-pub struct Export {
-    pub yaml: String,
-    /// Steps that the user may have to take.
-    pub notes: Vec<String>,
+    #[error("cannot write the export: {0}")]
+    Output(#[from] io::Error),
 }
 
 /// An object as the snapshot has it.
@@ -71,39 +71,77 @@ pub struct SavedObject {
     pub object: Value,
 }
 
-/// The objects that return, in the order in which they must be created.
-struct SelectedObjects {
-    objects: Vec<SavedObject>,
-    notes: Vec<String>,
+/// Whether an export of `namespace` reads the record with this key.
+pub fn needs_key(namespace: Option<&str>, key: &[u8]) -> bool {
+    is_in(namespace, key) || key.starts_with(b"/registry/core/persistentvolumes/")
 }
 
-/// Exports one namespace, or the whole cluster.
-pub fn export(state: &mvcc::Snapshot, keys: pki::SecretKeys, namespace: Option<&str>) -> Result<Export, Error> {
-    let volumes = objects_of(state, keys.clone(), "persistentvolumes");
-    render(selected(state, keys, namespace)?, &volumes)
+/// Whether the key is of a namespace or of an object in it. `None` stands for the whole cluster.
+fn is_in(namespace: Option<&str>, key: &[u8]) -> bool {
+    let Some(namespace) = namespace else { return true };
+    // A key is /registry/GROUP/PLURAL/[NAMESPACE/]NAME.
+    let mut parts = key.split(|byte| *byte == b'/').skip(4);
+    parts.next() == Some(namespace.as_bytes())
+        && (parts.next().is_some() || key.starts_with(b"/registry/core/namespaces/"))
 }
 
-/// The objects of one namespace, or of the whole cluster, with all their fields.
-fn selected(state: &mvcc::Snapshot, keys: pki::SecretKeys, namespace: Option<&str>) -> Result<SelectedObjects, Error> {
+/// Writes one namespace, or the whole cluster. Returns notes about steps that the user may have to take.
+///
+/// A parsed object is many times larger than its record. So each is parsed once to order it and once to write it, and
+/// none is kept. The first pass also finds an unreadable object before anything is written.
+pub fn export(
+    state: &mvcc::Snapshot,
+    keys: pki::SecretKeys,
+    namespace: Option<&str>,
+    mut output: impl Write,
+) -> Result<Vec<String>, Error> {
+    if let Some(name) = namespace
+        && namespace_in(state, name).is_none()
+    {
+        return Err(Error::NoNamespace(name.to_owned()));
+    }
     let encryption = Encryption { prefix: "", keys };
-    let mut objects = Vec::new();
-    for record in state.range(b"/registry/", None) {
-        let stored = encryption.open(record);
-        // A key is /registry/GROUP/PLURAL/[NAMESPACE/]NAME.
-        let mut parts = stored.key().split('/').skip(3);
-        let plural = parts.next().unwrap_or_default().to_owned();
-        if namespace.is_none() || parts.next() == namespace {
-            let object =
-                apimachinery::tree::parse(stored.body()).map_err(|_| Error::Unreadable(stored.key().to_owned()))?;
-            objects.push(SavedObject { plural, object });
+    let mut notes = Vec::new();
+    let mut ordered = Vec::new();
+    for record in state.range(b"/registry/", None).filter(|record| is_in(namespace, record.key())) {
+        let object = parse(&encryption, record.clone())?;
+        let service = (built_in_kind(&object) == "Endpoints")
+            .then(|| core_object(state, "services", &format!("{}/{}", object.namespace(), object.name())))
+            .flatten();
+        match omission(&object, || service.as_ref()) {
+            None => ordered.push((apply_order(built_in_kind(&object)), record)),
+            Some(Omission::Finished) => notes.push(finished_note(&object)),
+            Some(Omission::Generated) => {}
         }
     }
-    select(objects, namespace)
+    ordered.sort_by_key(|(order, _)| *order);
+
+    for (_, record) in ordered {
+        let object = parse(&encryption, record)?;
+        // An owner gets a new UID, and the garbage collector would delete an object that names the old one.
+        if controller_of(&object).is_some() {
+            notes.push(format!("the {} loses its owner; `coracle recover` keeps owners", describe(&object)));
+        }
+        let yaml = serde_saphyr::to_string(&fields::cleaned(object, state, &mut notes));
+        write!(output, "---\n{}", yaml.map_err(|error| Error::Yaml(error.to_string()))?)?;
+    }
+    output.flush()?;
+    Ok(notes)
+}
+
+fn parse(encryption: &Encryption, record: Arc<Record>) -> Result<Value, Error> {
+    let stored = encryption.open(record);
+    apimachinery::tree::parse(stored.body()).map_err(|_| Error::Unreadable(stored.key().to_owned()))
 }
 
 /// The object of a namespace itself.
 pub fn namespace_in(state: &mvcc::Snapshot, name: &str) -> Option<Value> {
-    apimachinery::tree::parse(state.get(format!("/registry/core/namespaces/{name}").as_bytes())?.body()).ok()
+    core_object(state, "namespaces", name)
+}
+
+/// An object of the core group that is stored without encryption. `path` is `NAME` or `NAMESPACE/NAME`.
+fn core_object(state: &mvcc::Snapshot, resource: &str, path: &str) -> Option<Value> {
+    apimachinery::tree::parse(state.get(format!("/registry/core/{resource}/{path}").as_bytes())?.body()).ok()
 }
 
 /// Reads every object of a state as a server would. Returns the keys of those that do not decrypt or parse.
@@ -144,49 +182,14 @@ pub fn finished_note(object: &Value) -> String {
     format!("the {} had finished and is left out, so that it does not run again", describe(object))
 }
 
-fn select(mut objects: Vec<SavedObject>, namespace: Option<&str>) -> Result<SelectedObjects, Error> {
-    if let Some(name) = namespace {
-        let is_itself = |object: &Value| built_in_kind(object) == "Namespace" && object.name() == name;
-        if !objects.iter().any(|saved| is_itself(&saved.object)) {
-            return Err(Error::NoNamespace(name.to_owned()));
-        }
-        objects.retain(|saved| saved.object.namespace() == name || is_itself(&saved.object));
-    }
-
-    let all = objects.iter().map(|saved| &saved.object);
-    let services: Vec<Value> = all.filter(|object| built_in_kind(object) == "Service").cloned().collect();
-    let mut notes = Vec::new();
-    objects.retain(|SavedObject { object, .. }| {
-        let is_its = |service: &&Value| service.name() == object.name() && service.namespace() == object.namespace();
-        let omission = omission(object, || services.iter().find(is_its));
-        if omission == Some(Omission::Finished) {
-            notes.push(finished_note(object));
-        }
-        omission.is_none()
-    });
-
-    objects.sort_by_key(|saved| apply_order(built_in_kind(&saved.object)));
-    Ok(SelectedObjects { objects, notes })
-}
-
-/// An owner gets a new UID, and the garbage collector would delete an object that names the old one.
-fn render(SelectedObjects { objects, mut notes }: SelectedObjects, volumes: &[Value]) -> Result<Export, Error> {
-    let mut yaml = String::new();
-    for SavedObject { object, .. } in objects {
-        if controller_of(&object).is_some() {
-            notes.push(format!("the {} loses its owner; `coracle recover` keeps owners", describe(&object)));
-        }
-        let cleaned = fields::cleaned(object, volumes, &mut notes);
-        yaml += "---\n";
-        yaml += &serde_saphyr::to_string(&cleaned).map_err(|error| Error::Yaml(error.to_string()))?;
-    }
-    Ok(Export { yaml, notes })
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 mod tests {
+    use std::time::Instant;
+
+    use mvcc::{HistoryLimits, Operation, Store, Transaction};
     use serde_json::json;
+    use storage::{NewObject, SelectorAttributes};
 
     use super::*;
 
@@ -198,11 +201,25 @@ mod tests {
         rest
     }
 
+    fn put(object: &Value) -> Operation {
+        let path = format!("{}s/{}/{}", object.kind().to_lowercase(), object.namespace(), object.name());
+        let NewObject { body, stamp_at, .. } = NewObject::encode(object, SelectorAttributes::default());
+        let key = format!("/registry/core/{}", path.replace("//", "/")).into();
+        Operation::Put { key, body, stamp_at, attributes: "".into() }
+    }
+
+    fn state_of(objects: &[Value]) -> mvcc::Snapshot {
+        let store = Store::new(HistoryLimits::default());
+        let operations = objects.iter().map(put).collect();
+        store.apply(&Transaction { preconditions: Vec::new(), operations }, Instant::now());
+        store.snapshot()
+    }
+
     fn exported(mut all: Vec<Value>) -> (Vec<Value>, Vec<String>) {
         all.extend(["shop", "other"].map(|name| object("Namespace", name, json!({}))));
-        let saved = |object: &Value| SavedObject { plural: String::new(), object: object.clone() };
-        let Export { yaml, notes } =
-            render(select(all.iter().map(saved).collect(), Some("shop")).unwrap(), &all).unwrap();
+        let mut yaml = Vec::new();
+        let notes = export(&state_of(&all), pki::SecretKeys::default(), Some("shop"), &mut yaml).unwrap();
+        let yaml = String::from_utf8(yaml).unwrap();
         (apimachinery::decode::decode_yaml_documents(&yaml).unwrap(), notes)
     }
 
@@ -216,6 +233,7 @@ mod tests {
             object("Pod", "bare", json!({"spec": {"nodeName": "n"}})),
             object("Pod", "owned", owned),
             object("Event", "event", json!({})),
+            object("PersistentVolume", "shop", json!({})),
             object("ConfigMap", "kube-root-ca.crt", json!({})),
             object("Service", "web", service),
         ]);
@@ -223,7 +241,8 @@ mod tests {
         let namespace = object("Namespace", "shop", json!({}));
         let quota = object("ResourceQuota", "quota", json!({}));
         assert_eq!(objects, [namespace, bare("Service", "web"), bare("Pod", "bare"), quota]);
-        assert!(matches!(select(Vec::new(), Some("shop")), Err(Error::NoNamespace(_))));
+        let missing = export(&state_of(&[]), pki::SecretKeys::default(), Some("shop"), io::sink());
+        assert!(matches!(missing, Err(Error::NoNamespace(_))));
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 use std::pin::pin;
 
-use backup::Archive;
 use backup::archive::segment::{self, KeyChange};
 use backup::replay::LogReplay;
+use backup::{ALL_KEYS, Archive, KeyFilter};
 use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, stream};
 
@@ -40,11 +40,20 @@ struct HistorySpan {
 impl HistoryReader<'_> {
     /// Returns the damaged objects, which it has skipped.
     pub fn read<'a>(&'a self, visit: StateVisitor<'a>) -> LocalBoxFuture<'a, Result<Vec<Error>, Error>> {
+        self.read_part(ALL_KEYS, visit)
+    }
+
+    /// Like [`Self::read`], for the objects that `filter` chooses. Steps that change none of them are visited too.
+    pub fn read_part<'a>(
+        &'a self,
+        filter: KeyFilter<'a>,
+        visit: StateVisitor<'a>,
+    ) -> LocalBoxFuture<'a, Result<Vec<Error>, Error>> {
         Box::pin(async move {
             let mut damaged = Vec::new();
             for (age, span) in self.spans().into_iter().enumerate().rev() {
-                match Error::of_download(self.bucket.fetch(&span.snapshot, self.key).await)? {
-                    Ok(base) => damaged.extend(self.replay(base, span.segments, visit).await?),
+                match Error::of_download(self.bucket.fetch_part(&span.snapshot, self.key, filter).await)? {
+                    Ok(base) => damaged.extend(self.replay(base, filter, span.segments, visit).await?),
                     Err(error @ Error::WrongKey(_)) if age == 0 => return Err(error),
                     // The key was replaced since.
                     Err(Error::WrongKey(_)) => {}
@@ -84,18 +93,24 @@ impl HistoryReader<'_> {
         spans
     }
 
-    async fn replay(&self, base: Archive, segments: Vec<String>, visit: StateVisitor<'_>) -> Result<Vec<Error>, Error> {
+    async fn replay(
+        &self,
+        base: Archive,
+        filter: KeyFilter<'_>,
+        segments: Vec<String>,
+        visit: StateVisitor<'_>,
+    ) -> Result<Vec<Error>, Error> {
         visit(&base, None);
 
         let download = async |name: String| (self.bucket.location(&name), self.bucket.get(&name).await);
         let mut downloads = pin!(stream::iter(segments).map(download).buffered(PARALLEL));
-        let mut replay = LogReplay::new(base, None);
+        let mut replay = LogReplay::new(base, filter, None);
         let mut damaged = Vec::new();
         while let Some((location, encrypted)) = downloads.next().await {
             let opened = Error::of_download(encrypted)?
                 .and_then(|bytes| self.key.open(location, &bytes, |plain| segment::read(plain)));
             for step in opened.map_err(|error| damaged.push(error)).unwrap_or_default() {
-                let changes = step.changes.clone();
+                let changes: Vec<_> = step.changes.iter().filter(|change| filter(change.key())).cloned().collect();
                 // Retention deletes the log long before the snapshots, so a gap is no damage.
                 if replay.apply(vec![step]).is_err() {
                     return Ok(damaged);

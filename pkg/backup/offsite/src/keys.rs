@@ -93,8 +93,13 @@ impl RecoveryKey {
     }
 
     /// Decrypts and checks a snapshot. `location` is for messages.
-    pub fn open_snapshot(&self, location: String, encrypted: &[u8]) -> Result<backup::Archive, Error> {
-        self.open(location, encrypted, |plain| backup::archive::read(plain))
+    pub fn open_snapshot(
+        &self,
+        location: String,
+        encrypted: &[u8],
+        filter: backup::KeyFilter<'_>,
+    ) -> Result<backup::Archive, Error> {
+        self.open(location, encrypted, |plain| backup::archive::read_part(plain, filter))
     }
 
     /// Decrypts the object at `location` while `read` reads it.

@@ -5,10 +5,10 @@
 
 use std::pin::pin;
 
-use backup::Archive;
 use backup::archive::segment;
 use backup::replay::{LogReplay, MissingHistory};
 use backup::timeline::ReplacedCluster;
+use backup::{ALL_KEYS, Archive, KeyFilter};
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 
@@ -48,12 +48,24 @@ pub async fn fetch(
     findings: &mut DamageReport,
     progress: impl Fn(usize, usize),
 ) -> Result<FetchedArchive, Error> {
+    fetch_part(bucket, key, wanted, ALL_KEYS, findings, progress).await
+}
+
+/// Like [`fetch`], but keeps only the objects that `filter` chooses.
+pub async fn fetch_part(
+    bucket: &Bucket,
+    key: &RecoveryKey,
+    wanted: RestoreTarget,
+    filter: KeyFilter<'_>,
+    findings: &mut DamageReport,
+    progress: impl Fn(usize, usize),
+) -> Result<FetchedArchive, Error> {
     let survey = bucket.survey_with(Some(key)).await?;
     if survey.snapshots.iter().all(|remote| remote.data.is_none()) {
         bucket.check_not_emptied().await?;
     }
     findings.problems.extend(survey.choice_problem.clone());
-    let reader = PointInTimeReader { bucket, key, survey: &survey, time: wanted.time };
+    let reader = PointInTimeReader { bucket, key, survey: &survey, time: wanted.time, filter };
     let base = reader.base(wanted.timeline, findings).await;
     reader.note_undescribed(base.as_ref().map_or(0, |(_, base)| base.header.created), findings);
     let (timeline, base) = base?;
@@ -71,6 +83,7 @@ struct PointInTimeReader<'a> {
     key: &'a RecoveryKey,
     survey: &'a BucketSurvey,
     time: Option<Timestamp>,
+    filter: KeyFilter<'a>,
 }
 
 impl PointInTimeReader<'_> {
@@ -107,7 +120,7 @@ impl PointInTimeReader<'_> {
     }
 
     async fn snapshot(&self, remote: &RemoteSnapshot) -> Result<Archive, Error> {
-        let archive = self.bucket.fetch(&remote.listed.name, self.key).await?;
+        let archive = self.bucket.fetch_part(&remote.listed.name, self.key, self.filter).await?;
         if (archive.header.cluster, archive.header.revision) != (remote.header().cluster, remote.header().revision) {
             let location = self.bucket.location(&remote.listed.name);
             return Err(Error::Damaged {
@@ -139,7 +152,7 @@ impl PointInTimeReader<'_> {
         findings: &mut DamageReport,
         progress: impl Fn(usize, usize),
     ) -> Result<Archive, Error> {
-        let mut replay = LogReplay::new(base, self.time);
+        let mut replay = LogReplay::new(base, self.filter, self.time);
         let log = self.survey.logs.get(&timeline.0).into_iter().flat_map(|log| log.keys().copied());
         let later: Vec<LogSegment> = log.filter(|segment| segment.to > replay.revision()).collect();
         let count = later.len();

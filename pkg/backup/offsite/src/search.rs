@@ -2,9 +2,9 @@
 
 use std::pin::pin;
 
-use backup::Archive;
 use backup::archive::segment;
 use backup::replay::LogReplay;
+use backup::{ALL_KEYS, Archive, KeyFilter};
 use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, stream};
 
@@ -28,6 +28,15 @@ pub struct StateSearch<'a> {
 impl StateSearch<'_> {
     /// `problems` gets the damaged objects, behind which a newer state may be lost.
     pub fn newest<'a>(&'a self, problems: &'a mut Vec<String>) -> LocalBoxFuture<'a, Result<Option<Archive>, Error>> {
+        self.newest_part(ALL_KEYS, problems)
+    }
+
+    /// Like [`Self::newest`], for states that have only the objects that `filter` chooses.
+    pub fn newest_part<'a>(
+        &'a self,
+        filter: KeyFilter<'a>,
+        problems: &'a mut Vec<String>,
+    ) -> LocalBoxFuture<'a, Result<Option<Archive>, Error>> {
         Box::pin(async move {
             let timelines = &self.survey.timelines;
             let timeline = self.timeline.map_or_else(|| timelines.at(None), |id| timelines.named(id))?;
@@ -35,7 +44,9 @@ impl StateSearch<'_> {
             for cluster in [timeline.id.0].into_iter().chain(timeline.earlier.iter().copied()) {
                 let mut searched_from = u64::MAX;
                 for remote in self.survey.snapshots_of(cluster) {
-                    let base = match Error::of_download(self.bucket.fetch(&remote.listed.name, self.key).await)? {
+                    let base = match Error::of_download(
+                        self.bucket.fetch_part(&remote.listed.name, self.key, filter).await,
+                    )? {
                         Ok(base) => base,
                         Err(error @ Error::WrongKey(_)) if !has_opened_one => return Err(error),
                         Err(error) => {
@@ -45,7 +56,7 @@ impl StateSearch<'_> {
                     };
                     has_opened_one = true;
 
-                    let found = self.last_from(cluster, base, searched_from, problems).await?;
+                    let found = self.last_from(cluster, base, filter, searched_from, problems).await?;
                     if found.is_some() || remote.header().created < self.since {
                         return Ok(found);
                     }
@@ -61,6 +72,7 @@ impl StateSearch<'_> {
         &self,
         cluster: u64,
         base: Archive,
+        filter: KeyFilter<'_>,
         end: u64,
         problems: &mut Vec<String>,
     ) -> Result<Option<Archive>, Error> {
@@ -71,7 +83,7 @@ impl StateSearch<'_> {
         let names = log.keys().filter(|one| one.to > start && one.from < end).map(|one| one.name(cluster));
         let download = async |name: String| (self.bucket.location(&name), self.bucket.get(&name).await);
         let mut downloads = pin!(stream::iter(names).map(download).buffered(PARALLEL));
-        let mut replay = LogReplay::new(base, None);
+        let mut replay = LogReplay::new(base, filter, None);
         while let Some((location, encrypted)) = downloads.next().await {
             let opened = Error::of_download(encrypted)?
                 .and_then(|bytes| self.key.open(location, &bytes, |plain| segment::read(plain)));

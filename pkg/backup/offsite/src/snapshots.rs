@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use backup::directory::{ListedSnapshot, check_name, time_of};
-use backup::{Archive, SnapshotHeader};
+use backup::{ALL_KEYS, Archive, KeyFilter, SnapshotHeader};
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -175,8 +175,13 @@ impl Bucket {
 
     /// Downloads, decrypts and checks a snapshot.
     pub async fn fetch(&self, name: &str, key: &RecoveryKey) -> Result<Archive, Error> {
+        self.fetch_part(name, key, ALL_KEYS).await
+    }
+
+    /// Checks a whole snapshot, and keeps the objects that `filter` chooses.
+    pub async fn fetch_part(&self, name: &str, key: &RecoveryKey, filter: KeyFilter<'_>) -> Result<Archive, Error> {
         check_name(name)?;
-        key.open_snapshot(self.location(name), &self.get(&format!("{name}.age")).await?)
+        key.open_snapshot(self.location(name), &self.get(&format!("{name}.age")).await?, filter)
     }
 
     /// Deletes a snapshot, also a damaged one. Fails if there is none.

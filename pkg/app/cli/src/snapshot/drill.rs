@@ -97,7 +97,7 @@ async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillRepor
     if let Some(directory) = directory.filter(|_| !names_a_state(options) && wanted.recovery_key.is_none()) {
         wanted.file = Some(newest_in(directory)?);
     }
-    let mut found = source::read(&wanted, directory, &mut findings).await;
+    let mut found = source::read(&wanted, directory, backup::ALL_KEYS, &mut findings).await;
     report.doubts.extend(source::move_note(&wanted, &found).await.map(|note| note.to_string()));
     let mut outcome = Ok(());
     // The restore would fail, but the administrator also needs to know how much is left.
@@ -105,7 +105,7 @@ async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillRepor
     {
         wanted.to = Some(RestorePoint(Some(last)));
         outcome = found.map(drop);
-        found = source::read(&wanted, directory, &mut DamageReport::default()).await;
+        found = source::read(&wanted, directory, backup::ALL_KEYS, &mut DamageReport::default()).await;
     }
     (report.problems, report.notes) = (findings.problems, findings.notes);
     let checked = match found {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use backup::timeline::ReplacedCluster;
-use backup::{Archive, restore};
+use backup::{ALL_KEYS, Archive, KeyFilter, restore};
 use component_base::proxy::ProxySettings;
 use config::offsite::{BucketOptions, RestorePoint, SourceOptions};
 use indicatif::ProgressBar;
@@ -47,8 +47,17 @@ pub struct SnapshotSource {
 
 /// Prefers a local file to one of the same name in the bucket, and prints the damage that it meets.
 pub async fn read_and_warn(source: &SourceOptions, directory: &Path) -> anyhow::Result<SnapshotSource> {
+    read_part_and_warn(source, directory, ALL_KEYS).await
+}
+
+/// Like [`read_and_warn`], but keeps only the objects that `filter` chooses.
+pub async fn read_part_and_warn(
+    source: &SourceOptions,
+    directory: &Path,
+    filter: KeyFilter<'_>,
+) -> anyhow::Result<SnapshotSource> {
     let mut findings = DamageReport::default();
-    let outcome = read(source, Some(directory), &mut findings).await;
+    let outcome = read(source, Some(directory), filter, &mut findings).await;
     findings.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
     findings.notes.iter().for_each(|note| eprintln!("note: {note}"));
     if let Some(note) = move_note(source, &outcome).await {
@@ -70,9 +79,10 @@ pub async fn move_note(source: &SourceOptions, outcome: &anyhow::Result<Snapshot
 pub async fn read(
     source: &SourceOptions,
     directory: Option<&Path>,
+    filter: KeyFilter<'_>,
     findings: &mut DamageReport,
 ) -> anyhow::Result<SnapshotSource> {
-    let Some(file) = &source.file else { return read_moment(source, findings).await };
+    let Some(file) = &source.file else { return read_moment(source, filter, findings).await };
     let name = file.to_string_lossy();
     let local =
         directory.and_then(|directory| [file.clone(), directory.join(file)].into_iter().find(|path| path.exists()));
@@ -80,17 +90,21 @@ pub async fn read(
     let plain = bucket.as_ref().filter(|_| !name.contains('/')).map(|bucket| (bucket, without_ending(&name)));
     if let Some((bucket, name)) = name_in(bucket.as_ref(), &name)?.or(plain) {
         let key = source.recovery_key()?;
-        let archive = bucket.fetch(name, &key).await?;
+        let archive = bucket.fetch_part(name, &key, filter).await?;
         // A key that may read but not list is enough for a snapshot by name.
         let survey = bucket.survey_with(Some(&key)).await.ok();
         let replaces = survey.map(|survey| survey.replaced_by_restore_of(&archive.header));
         return Ok(SnapshotSource { path: bucket.location(name).into(), archive, replaces });
     }
     let path = local.unwrap_or_else(|| file.clone());
-    Ok(SnapshotSource { archive: read_file(source, &path)?, path, replaces: None })
+    Ok(SnapshotSource { archive: read_file(source, &path, filter)?, path, replaces: None })
 }
 
-async fn read_moment(source: &SourceOptions, findings: &mut DamageReport) -> anyhow::Result<SnapshotSource> {
+async fn read_moment(
+    source: &SourceOptions,
+    filter: KeyFilter<'_>,
+    findings: &mut DamageReport,
+) -> anyhow::Result<SnapshotSource> {
     let bucket = require_bucket(&source.bucket)?;
     let bar = ProgressBar::new(0);
     let progress = |done: usize, all: usize| {
@@ -98,14 +112,14 @@ async fn read_moment(source: &SourceOptions, findings: &mut DamageReport) -> any
         bar.set_position(done as u64);
     };
     let wanted = RestoreTarget { time: source.to.and_then(|RestorePoint(time)| time), timeline: source.line };
-    let fetched = moment::fetch(&bucket, &source.recovery_key()?, wanted, findings, progress).await;
+    let fetched = moment::fetch_part(&bucket, &source.recovery_key()?, wanted, filter, findings, progress).await;
     bar.finish_and_clear();
     let FetchedArchive { archive, replaces } = fetched?;
     Ok(SnapshotSource { path: bucket.location("").into(), archive, replaces: Some(replaces) })
 }
 
 /// The file may be a download from the bucket, which is still encrypted, or a store that was set aside.
-fn read_file(source: &SourceOptions, path: &Path) -> anyhow::Result<Archive> {
+fn read_file(source: &SourceOptions, path: &Path, filter: KeyFilter<'_>) -> anyhow::Result<Archive> {
     if path.is_dir() {
         return Ok(backup::old_store::open(path)?);
     }
@@ -116,10 +130,10 @@ fn read_file(source: &SourceOptions, path: &Path) -> anyhow::Result<Archive> {
     // A pipe can be read only once.
     let is_read = path.is_file() && std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok();
     if !is_read || !RecoveryKey::is_needed_for(&start) {
-        return Ok(restore::open(path)?);
+        return Ok(restore::open_part(path, filter)?);
     }
     let encrypted = std::fs::read(path).with_context(|| path.display().to_string())?;
-    Ok(source.recovery_key()?.open_snapshot(path.display().to_string(), &encrypted)?)
+    Ok(source.recovery_key()?.open_snapshot(path.display().to_string(), &encrypted, filter)?)
 }
 
 /// Never replaces a file: its key may be the only one for existing backups.

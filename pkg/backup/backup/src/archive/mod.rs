@@ -14,16 +14,19 @@
 //! Writing and checking need the memory of one frame.
 
 mod frame;
+mod part;
 mod read;
 pub mod segment;
 mod write;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use read::{check, read, read_header};
+pub use part::{ALL_KEYS, KeyFilter, OmittedRecords};
+pub use read::{check, read, read_header, read_part};
 pub use write::write;
 
 /// The only format that this version writes and reads.
@@ -73,8 +76,17 @@ pub struct Archive {
     pub header: SnapshotHeader,
     /// Secret.
     pub files: Files,
-    /// All objects.
+    /// The objects that the reader has kept. The header counts all.
     pub state: mvcc::Snapshot,
+    /// The records that the reader has left out of the snapshot itself, before any replay.
+    pub omitted: Arc<OmittedRecords>,
+}
+
+impl Archive {
+    /// Whether the state has all objects of the cluster.
+    pub fn is_whole(&self) -> bool {
+        self.state.len() as u64 >= self.header.objects
+    }
 }
 
 /// Why a snapshot cannot be used.

@@ -1,18 +1,28 @@
 use std::io::{self, Read};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use mvcc::{Record, SnapshotBuilder};
 use serde::de::DeserializeOwned;
 
 use super::frame::{ArchiveFrame, FrameKind, FrameReader};
-use super::{Archive, ArchiveError, EndFrame, FORMAT, Files, MAGIC, SnapshotHeader};
+use super::{
+    ALL_KEYS, Archive, ArchiveError, EndFrame, FORMAT, Files, KeyFilter, MAGIC, OmittedRecords, SnapshotHeader,
+};
 
 /// Reads a snapshot. Returns it only if all checksums match.
 pub fn read(input: impl Read) -> Result<Archive, ArchiveError> {
+    read_part(input, ALL_KEYS)
+}
+
+/// Checks the whole snapshot, and keeps the records that `filter` chooses.
+pub fn read_part(input: impl Read, filter: KeyFilter<'_>) -> Result<Archive, ArchiveError> {
     let mut builder = SnapshotBuilder::default();
-    let (header, files) = walk(input, |record| builder.push(record), |_| Ok(()))?;
+    let mut omitted = OmittedRecords::default();
+    let visit = |record: Record| if filter(record.key()) { builder.push(record) } else { omitted.put(&record) };
+    let (header, files) = walk(input, visit, |_| Ok(()))?;
     let state = builder.finish(header.revision);
-    Ok(Archive { header, files, state })
+    Ok(Archive { header, files, state, omitted: Arc::new(omitted) })
 }
 
 /// Checks a snapshot without keeping its contents. `step` gets the number of records read, and can stop the check.

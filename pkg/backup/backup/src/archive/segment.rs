@@ -42,6 +42,15 @@ pub enum KeyChange {
     Delete(Bytes),
 }
 
+impl KeyChange {
+    pub fn key(&self) -> &[u8] {
+        match self {
+            Self::Put(record) => record.key(),
+            Self::Delete(key) => key,
+        }
+    }
+}
+
 pub fn write(output: impl Write, steps: &[SegmentStep]) -> io::Result<()> {
     let mut frames = FrameWriter::new(output);
     frames.raw(MAGIC)?;
@@ -52,14 +61,10 @@ pub fn write(output: impl Write, steps: &[SegmentStep]) -> io::Result<()> {
     let mut records = 0;
     for change in steps.iter().flat_map(|step| &step.changes) {
         value.clear();
-        let key = match change {
-            KeyChange::Put(record) => {
-                record.encode(&mut value);
-                record.key()
-            }
-            KeyChange::Delete(key) => key,
-        };
-        put_pair(&mut buffer, key, &value);
+        if let KeyChange::Put(record) = change {
+            record.encode(&mut value);
+        }
+        put_pair(&mut buffer, change.key(), &value);
         records += 1;
         if buffer.len() >= FRAME_BYTES {
             frames.push(FrameKind::Records, &buffer)?;
