@@ -28,7 +28,9 @@ pub fn require_bucket(options: &BucketOptions) -> anyhow::Result<Bucket> {
 
 /// The name within the bucket, if `name` is a location such as `coracle snapshot ls` prints.
 pub fn name_in<'a>(bucket: Option<&'a Bucket>, name: &'a str) -> anyhow::Result<Option<(&'a Bucket, &'a str)>> {
-    let Some((_, inside)) = name.rsplit_once('/').filter(|_| name.starts_with("s3://")) else { return Ok(None) };
+    let is_location =
+        name.starts_with("s3://") || bucket.is_some_and(|it| Path::new(name).starts_with(it.location("")));
+    let Some((_, inside)) = name.rsplit_once('/').filter(|_| is_location) else { return Ok(None) };
     let bucket = bucket.context(NO_BUCKET)?;
     if bucket.location(inside) != name {
         bail!("{name} is not in {}, which the settings name", bucket.location(""));
@@ -68,11 +70,12 @@ pub async fn read_part_and_warn(
 
 /// The note in the bucket from which a state was to be read. A bucket that has just failed is not asked again.
 pub async fn move_note(source: &SourceOptions, outcome: &anyhow::Result<SnapshotSource>) -> Option<MoveNote> {
+    let bucket = open_bucket(&source.bucket).ok()??;
     let is_of_bucket = match outcome {
-        Ok(found) => found.path.to_string_lossy().starts_with("s3://"),
+        Ok(found) => found.path.starts_with(bucket.location("")),
         Err(error) => error.downcast_ref().is_some_and(|error: &offsite::Error| !error.is_temporary()),
     };
-    open_bucket(&source.bucket).ok()?.filter(|_| is_of_bucket)?.move_note().await.ok()?
+    is_of_bucket.then_some(bucket)?.move_note().await.ok()?
 }
 
 /// Without the `directory` of local snapshots, a plain name means the bucket's snapshot.
