@@ -70,7 +70,7 @@ impl std::fmt::Debug for SetupOptions {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct BackupNowOptions {
-    /// Only the data of these PVCs
+    /// Only the namespace of these PVCs, and fail if one of them gets no backup
     #[arg(value_name = "PVC")]
     pub claims: Vec<String>,
     /// Only the PVCs of this namespace

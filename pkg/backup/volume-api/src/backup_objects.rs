@@ -5,7 +5,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 
-use apimachinery::{json, tree};
+use apimachinery::json;
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -30,8 +30,8 @@ pub struct BackupObjects {
     pub revision: u64,
     /// An upgrade began between the listing and the end of the backup, so the data may be newer than the objects.
     pub has_changed_meanwhile: bool,
-    /// The plural of each object's resource, and the whole object.
-    pub objects: Vec<(String, Value)>,
+    /// The plural of each object's resource, and the whole object as JSON. Parsed, they would take ten times as much.
+    pub objects: Vec<(String, String)>,
     /// The resources that could not be listed, or were left out for their size, as `PLURAL` or `PLURAL.GROUP`.
     pub unlisted: Vec<String>,
 }
@@ -39,6 +39,7 @@ pub struct BackupObjects {
 /// The reason for a backup that neither the schedule nor a person has asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum BackupOccasion {
+    /// Also any other change in the namespace that has begun a backup, such as a new PVC.
     AfterUpgrade,
     BeforeRestore,
     AfterRestore,
@@ -47,7 +48,7 @@ pub enum BackupOccasion {
 impl BackupOccasion {
     pub fn describe(self) -> &'static str {
         match self {
-            Self::AfterUpgrade => "after an upgrade",
+            Self::AfterUpgrade => "after a change",
             Self::BeforeRestore => "before a restore",
             Self::AfterRestore => "after a restore",
         }
@@ -175,7 +176,7 @@ impl PackedObjects {
                 return Ok(BackupObjects { time, revision, has_changed_meanwhile, objects, unlisted });
             }
             let (plural, object) = line.split_once(' ').unwrap_or_default();
-            objects.push((plural.to_owned(), tree::parse_text(object)?));
+            objects.push((plural.to_owned(), object.to_owned()));
         }
         Err(io::Error::from(io::ErrorKind::UnexpectedEof).into())
     }
@@ -202,7 +203,7 @@ mod tests {
             time: Timestamp::UNIX_EPOCH,
             revision: 7,
             has_changed_meanwhile: true,
-            objects: vec![("configmaps".into(), object)],
+            objects: vec![("configmaps".into(), object.to_string())],
             unlisted: vec!["dbs.example.com".into()],
         };
         assert_eq!(PackedObjects::open(&file, &secret, &own, "1").unwrap().unpack().unwrap(), expected);

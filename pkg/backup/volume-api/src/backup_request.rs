@@ -1,9 +1,27 @@
-//! Requests for a backup now, in the record of a volume.
+//! Requests for a backup now, in the record of a volume, and the IDs of backups.
+
+use ring::digest::{SHA256, digest};
 
 use crate::record::VolumeRecord;
 
 /// It ends the ID of a request whose backup counts as a scheduled one.
 const EXPIRING: &str = "-expiring";
+const BEFORE_RESTORE: &str = "-before-restore";
+/// The ID of a backup is as long as the IDs that restic shows.
+const ID_BYTES: usize = 4;
+
+/// The ID of the backup that serves a request. It is the same for a new leader, and the requester knows it in advance.
+///
+/// `request` is the argument of [`VolumeRecord::request_backup`], or what that has stored.
+pub fn backup_id(namespace: &str, request: &str) -> String {
+    let request = request.trim_end_matches(EXPIRING).trim_end_matches(BEFORE_RESTORE);
+    hex::encode(&digest(&SHA256, format!("{namespace}/{request}").as_bytes()).as_ref()[..ID_BYTES])
+}
+
+/// The ID of a backup that nobody has requested.
+pub fn random_backup_id() -> String {
+    hex::encode(rand::random::<[u8; ID_BYTES]>())
+}
 
 /// If two requests share a backup, the later variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +37,7 @@ impl VolumeRecord {
     /// The new request replaces an open one, and so takes over its wish for a backup that stays.
     pub fn request_backup(&mut self, id: &str, lifetime: BackupLifetime) {
         match lifetime {
-            BackupLifetime::BeforeRestore => self.request_before_restore = Some(format!("{id}-before-restore")),
+            BackupLifetime::BeforeRestore => self.request_before_restore = Some(format!("{id}{BEFORE_RESTORE}")),
             BackupLifetime::ByRetention if !self.wants_lasting_backup() => {
                 self.backup_request = Some(format!("{id}{EXPIRING}"));
             }
@@ -50,7 +68,7 @@ impl VolumeRecord {
         }
     }
 
-    pub fn wants_lasting_backup(&self) -> bool {
+    fn wants_lasting_backup(&self) -> bool {
         self.requested_lifetime() == Some(BackupLifetime::UntilDeleted)
     }
 }
@@ -72,6 +90,16 @@ mod tests {
             record.request_backup("2", second);
             assert_eq!(record.requested_lifetime(), Some(lifetime), "{first:?}, then {second:?}");
         }
+    }
+
+    #[test]
+    fn the_requester_knows_the_id_of_its_backup() {
+        for lifetime in [ByRetention, BeforeRestore, UntilDeleted] {
+            let mut record = VolumeRecord::default();
+            record.request_backup("1", lifetime);
+            assert_eq!(backup_id("shop", record.open_backup_request().unwrap()), backup_id("shop", "1"));
+        }
+        assert_ne!(backup_id("shop", "1"), backup_id("wiki", "1"));
     }
 
     #[test]

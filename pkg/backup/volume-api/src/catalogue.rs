@@ -17,7 +17,7 @@ use crate::timelines::TimelineLabel;
 #[derive(Clone, Debug)]
 pub struct BackupEntry {
     pub repository: RepositoryName,
-    /// As restic shows it.
+    /// The ID of the backup, which is the same for all its PVCs. Without [`BackupDescription::run`], it is restic's.
     pub id: String,
     /// Names the instant within the repository. [`Self::counter`] orders backups.
     pub time: Timestamp,

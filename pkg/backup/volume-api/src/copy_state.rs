@@ -45,6 +45,9 @@ pub struct CopyState {
     /// When the last backup without an occasion began, unless that is `attempted`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub regular: Option<Timestamp>,
+    /// The last backup was a retry, which lacks the other PVCs of the namespace. A backup of all follows.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub lacks_others: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

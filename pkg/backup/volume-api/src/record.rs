@@ -261,6 +261,9 @@ pub struct OldDirectory {
 /// Stored with each backup, so that the claim can return without a snapshot of the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackupDescription {
+    /// The ID of the run over the namespace, which all its PVCs share. Backups up to version 0.6 have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<String>,
     pub node: String,
     pub location: VolumeLocation,
     pub volume: PersistentVolume,

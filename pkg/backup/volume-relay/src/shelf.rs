@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::json;
+use apimachinery::{json, tree};
 use client::ObjectKey;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -25,7 +25,10 @@ pub struct BackupShelf {
     pub timeline: TimelineLabel,
 }
 
+/// One PVC's part of a backup.
 pub struct ShelvedBackup {
+    /// See [`BackupEntry::id`].
+    pub id: String,
     pub repository: RepositoryName,
     pub copy: StoredCopy,
     pub origin: BackupOrigin,
@@ -117,7 +120,8 @@ impl ShelfContents {
             self.unreadable.push((name.clone(), "all its backups are damaged".to_owned()));
         }
         for copy in copies.readable {
-            self.backups.push(ShelvedBackup { repository: name.clone(), copy, origin: BackupOrigin::Own });
+            let id = copy.id.clone();
+            self.backups.push(ShelvedBackup { id, repository: name.clone(), copy, origin: BackupOrigin::Own });
         }
     }
 
@@ -128,15 +132,34 @@ impl ShelfContents {
             for (backup, origin) in of_claim.iter_mut().zip(origins) {
                 backup.origin = origin;
             }
+            name_by_run(of_claim);
         }
     }
+}
+
+/// Gives the backups of one claim, the oldest first, the IDs of their runs.
+///
+/// A new leader repeats a run that has left no record. Only the repetition gets the ID, so that it names one version.
+fn name_by_run(of_claim: &mut [ShelvedBackup]) {
+    let mut taken = BTreeSet::new();
+    for backup in of_claim.iter_mut().rev() {
+        if let Some(run) = run_of(&backup.copy)
+            && taken.insert(run.clone())
+        {
+            backup.id = run;
+        }
+    }
+}
+
+fn run_of(copy: &StoredCopy) -> Option<String> {
+    Some(tree::parse_text(&copy.description).ok()?["run"].as_str()?.to_owned())
 }
 
 impl From<ShelfContents> for BackupListing {
     fn from(ShelfContents { backups, unreadable, mut warnings }: ShelfContents) -> Self {
         let mut entries = Vec::new();
         let mut skipped = BTreeSet::new();
-        for ShelvedBackup { repository, copy, origin } in backups {
+        for ShelvedBackup { id, repository, copy, origin } in backups {
             let claim = &repository.claim;
             if let (BackupOrigin::Dropped, Some(timeline)) = (origin, copy.backup.timeline()) {
                 let why = "that one was dropped, or ran beside this one";
@@ -146,14 +169,13 @@ impl From<ShelfContents> for BackupListing {
 
             let Ok(description) = json::from_str(&copy.description) else {
                 skipped.insert(format!(
-                    "PVC {claim}: the backup {} is skipped, because it does not describe its volume",
-                    copy.id
+                    "PVC {claim}: the backup {id} is skipped, because it does not describe its volume"
                 ));
                 continue;
             };
             entries.push(BackupEntry {
                 repository,
-                id: copy.id,
+                id,
                 time: copy.backup.time,
                 bytes: copy.bytes,
                 timeline: copy.backup.timeline().cloned(),
@@ -165,5 +187,30 @@ impl From<ShelfContents> for BackupListing {
 
         warnings.extend(skipped);
         Self { entries, unreadable, warnings }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shelved(id: &str, description: &str) -> ShelvedBackup {
+        let copy = StoredCopy {
+            id: id.to_owned(),
+            backup: Default::default(),
+            method: Default::default(),
+            files: 0,
+            bytes: 0,
+            description: description.to_owned(),
+        };
+        let repository = RepositoryName::parse("a_b_c").unwrap();
+        ShelvedBackup { id: id.to_owned(), repository, copy, origin: BackupOrigin::Own }
+    }
+
+    #[test]
+    fn the_id_of_a_run_names_one_version_and_older_backups_keep_theirs() {
+        let mut all = [shelved("1", "{}"), shelved("2", r#"{"run": "a"}"#), shelved("3", r#"{"run": "a"}"#)];
+        name_by_run(&mut all);
+        assert_eq!(all.map(|backup| backup.id), ["1", "2", "a"]);
     }
 }

@@ -89,7 +89,7 @@ fn snapshot_row(listed: &ListedSnapshot) -> [String; 4] {
 }
 
 impl NamedVersions {
-    /// Fails unless each ID names one version that may go.
+    /// Fails unless each ID names one backup or one directory that may go.
     async fn find(server: &ServerSnapshots, options: &BackupDeleteOptions, ids: &[String]) -> anyhow::Result<Self> {
         let cluster = VolumeCluster::read(admin::connect(&server.admin()).await?, options.namespace.clone()).await?;
         let data_dir = server.0.data_dir.clone();
@@ -99,7 +99,7 @@ impl NamedVersions {
         let repositories: Vec<_> =
             catalogue.repositories.iter().filter(|it| cluster.shows(&it.claim)).cloned().collect();
         let mut backups = catalogue.backups_in(&repositories).await?;
-        backups.retain(|backup| ids.contains(&backup.copy.id));
+        backups.retain(|backup| ids.contains(&backup.id));
         let (facts, mut directories) = prune::find(&cluster, &[]).await?;
         directories.retain(|it| ids.contains(&versions::id_of(&facts, &it.node, &it.held)));
 
@@ -112,6 +112,7 @@ impl NamedVersions {
                      The present data of a PVC goes with the PVC, after its last backup"
                 ),
                 1 => {}
+                _ if found.directories.iter().all(|it| versions::id_of(&found.facts, &it.node, &it.held) != *id) => {}
                 _ => bail!("{id} is a version of several PVCs; name the namespace with -n"),
             }
         }
@@ -127,9 +128,9 @@ impl NamedVersions {
     }
 
     fn rows(&self) -> Vec<[String; 4]> {
-        let backups = self.backups.iter().map(|ShelvedBackup { repository, copy, .. }| {
+        let backups = self.backups.iter().map(|ShelvedBackup { id, repository, copy, .. }| {
             let place = self.catalogue.place.location("");
-            [copy.id.clone(), format!("a backup of {}", repository.claim), format(copy.backup.time), place]
+            [id.clone(), format!("a backup of {}", repository.claim), format(copy.backup.time), place]
         });
         let directories = self.directories.iter().map(|it| {
             let data = format!("a directory of {}", survey::claim_of(&self.facts, &it.held));

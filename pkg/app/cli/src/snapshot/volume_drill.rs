@@ -144,7 +144,7 @@ impl VolumeDrill {
 
     /// Reads the data of a backup, and the objects that go with it. Those open only with the key of their own cluster.
     async fn verify(&self, shelf: &BackupShelf, secret: &Secret, backup: &ShelvedBackup) -> anyhow::Result<()> {
-        let ShelvedBackup { repository, copy, origin } = backup;
+        let ShelvedBackup { repository, copy, origin, .. } = backup;
         let description = apimachinery::json::from_str::<BackupDescription>(&copy.description).ok();
         let has_key = *origin == BackupOrigin::Own && self.secret.is_some();
         if let Some(id) = description.and_then(|description| description.objects).filter(|_| has_key) {

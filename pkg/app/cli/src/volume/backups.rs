@@ -63,7 +63,7 @@ fn table_row(backup: &ShelvedBackup) -> [String; 9] {
         ByteSize(copy.bytes).to_string(),
         copy.method.as_str().to_owned(),
         repository.volume.clone(),
-        copy.id.clone(),
+        backup.id.clone(),
         kind(backup).unwrap_or("-").to_owned(),
         state(backup).to_owned(),
     ]
@@ -133,7 +133,7 @@ impl BackupCatalogue {
         let ShelvedBackup { repository: name, copy, .. } = backup;
         let label = copy.backup.label.as_ref();
         json!({"namespace": *name.claim.namespace, "claim": *name.claim.name, "volume": name.volume,
-               "repository": self.place.location(&name.to_string()), "id": copy.id, "time": copy.backup.time,
+               "repository": self.place.location(&name.to_string()), "id": backup.id, "time": copy.backup.time,
                "method": copy.method, "files": copy.files, "bytes": copy.bytes, "kind": kind(backup),
                "state": state(backup), "line": label.map(|it| &it.timeline.id), "epoch": label.map(|it| it.epoch)})
     }
@@ -167,7 +167,7 @@ impl BackupCatalogue {
     pub async fn delete(&self, cluster: &VolumeCluster, volume: &str, id: Option<&str>) -> anyhow::Result<()> {
         let names: Vec<RepositoryName> = self.repositories_of(volume)?.into_iter().cloned().collect();
         let mut backups = self.backups_in(&names).await?;
-        backups.retain(|backup| id.is_none_or(|id| backup.copy.id == id));
+        backups.retain(|backup| id.is_none_or(|id| backup.id == id));
         if let Some(id) = id {
             ensure!(backups.len() == 1, "the volume {volume} has no backup {id}; see `coracle volume backups`");
             return self.delete_backups(cluster, &backups).await;
@@ -200,7 +200,7 @@ impl BackupCatalogue {
         if let Some(other) = backups.iter().find(|backup| !timelines.lets_person_delete(&backup.copy.backup)) {
             bail!(
                 "the backup {} belongs to another copy of this cluster that still counts; see `coracle status`",
-                other.copy.id
+                other.id
             );
         }
         Ok(())
@@ -209,12 +209,11 @@ impl BackupCatalogue {
     /// Fails if one of these backups must stay.
     pub async fn check_deletion(&self, cluster: &VolumeCluster, backups: &[ShelvedBackup]) -> anyhow::Result<()> {
         self.check_timelines(backups).await?;
-        for ShelvedBackup { repository, copy, .. } in backups {
+        for ShelvedBackup { id, repository, copy, .. } in backups {
             let newest = in_use(cluster, repository).and_then(|volume| volume.record.backup.last.as_ref());
             ensure!(
                 newest.is_none_or(|it| it.time != copy.backup.time),
-                "{} is the newest backup of {}; make another one first, with `coracle backup now --expire`",
-                copy.id,
+                "{id} is the newest backup of {}; make another one first, with `coracle backup now --expire`",
                 repository.claim
             );
         }
@@ -228,8 +227,8 @@ impl BackupCatalogue {
             let copies: Vec<_> = backups.iter().filter(|it| it.repository == *name).map(|it| it.copy.clone()).collect();
             let recorded = cluster.volume(&name.volume).and_then(|volume| volume.record.objects.as_deref());
             let freed = self.shelf().delete(&self.keyed(name), &copies, recorded).await?;
-            for copy in &copies {
-                println!("The backup {} of {} is deleted.", copy.id, name.claim);
+            for backup in backups.iter().filter(|it| it.repository == *name) {
+                println!("The backup {} of {} is deleted.", backup.id, name.claim);
             }
             match freed {
                 Ok(bytes) => println!("That has freed {}.", ByteSize(bytes)),

@@ -7,7 +7,7 @@ use apimachinery::time::format;
 use bytesize::ByteSize;
 use config::volumes::{ClaimSelection, StandbyOptions};
 use failover::storage::STANDBY;
-use volume_api::backup_request::BackupLifetime;
+use volume_api::backup_request::{BackupLifetime, backup_id};
 use volume_api::job::CopyMethod;
 use volume_api::record::Beginning;
 use volume_api::standby::{INTERVAL, PARAMETERS, StandbySettings, StandbySettingsError};
@@ -36,19 +36,18 @@ pub async fn back_up(
     verifies: bool,
     lifetime: BackupLifetime,
 ) -> anyhow::Result<()> {
-    let is_chosen =
-        |it: &&LocalVolume| selection.all_namespaces || selection.all && it.claim.namespace == cluster.namespace();
-    let mut names = named(cluster, &selection.claims)?;
-    names.extend(cluster.objects.volumes.iter().filter(|it| it.is_bound()).filter(is_chosen).map(|it| it.name.clone()));
-    names.sort();
-    names.dedup();
+    // A backup has all PVCs of its namespace, and the command must not end before the last of them.
+    let named = named(cluster, &selection.claims)?;
+    let is_chosen = |it: &&LocalVolume| selection.all_namespaces || it.claim.namespace == cluster.namespace();
+    let volumes = cluster.objects.volumes.iter().filter(|it| it.is_bound()).filter(is_chosen);
+    let names: Vec<String> = volumes.map(|it| it.name.clone()).collect();
     if names.is_empty() {
         eprintln!("No PVC has a local volume.");
     }
 
-    // The first request of a pod starts the backup of all its claims.
+    // The first request starts the backup of all claims.
     if verifies {
-        for name in &names {
+        for name in if named.is_empty() { &names } else { &named } {
             volume::update(&cluster.client, name, |volume| volume.record.backup.reads_all = true).await?;
         }
     }
@@ -58,16 +57,16 @@ pub async fn back_up(
     }
 
     let mut tally = Tally::default();
-    follow::until_ended(&cluster.client, names, &mut tally, &|volume| backup_result(volume, selection)).await?;
+    follow::until_ended(&cluster.client, names, &mut tally, &|volume| backup_result(volume, &named, &id)).await?;
     tally.finish()
 }
 
-fn backup_result(volume: &LocalVolume, selection: &ClaimSelection) -> Option<Result<String, String>> {
+fn backup_result(volume: &LocalVolume, named: &[String], request: &str) -> Option<Result<String, String>> {
     let record = &volume.record;
     Some(match (&record.backup.failure, &record.backup.last) {
         _ if record.backup_request.is_some() => return None,
         _ if !volume.is_bound() => Err("the PVC is gone".to_owned()),
-        _ if record.is_excluded && selection.claims.is_empty() => Ok(format!("it {}", record.exclusion())),
+        _ if record.is_excluded && !named.contains(&volume.name) => Ok(format!("it {}", record.exclusion())),
         _ if record.is_excluded => Err(format!("it {}", record.exclusion())),
         (Some(failure), _) => Err(failure.message.clone()),
         (None, copy) => {
@@ -76,7 +75,8 @@ fn backup_result(volume: &LocalVolume, selection: &ClaimSelection) -> Option<Res
                 CopyMethod::Frozen => format!("its pods paused for {} ms", copy.pause_millis),
                 CopyMethod::Live => "its pods ran meanwhile".to_owned(),
             };
-            Ok(format!("backed up {} as of {}; {how}", ByteSize(copy.bytes), format(copy.time)))
+            let id = backup_id(&volume.claim.namespace, request);
+            Ok(format!("backed up {} as of {} in the backup {id}; {how}", ByteSize(copy.bytes), format(copy.time)))
         }
     })
 }

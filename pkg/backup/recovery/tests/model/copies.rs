@@ -190,6 +190,7 @@ impl World {
             with: others(all, volume).map(|other| other.claim.name.to_string()).collect(),
             version: volume.record.version.clone(),
             beginning: volume.record.beginning.clone(),
+            run: None,
             neighbours: None,
             objects: None,
             occasion: None,

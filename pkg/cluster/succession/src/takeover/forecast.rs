@@ -68,6 +68,7 @@ fn recorded_copy(volume: &LocalVolume, node: &str) -> Option<HeldData> {
 fn recorded_backup(facts: &ClusterFacts, volume: &LocalVolume) -> Option<BackupEntry> {
     let last = volume.record.backup.last.as_ref()?;
     let description = BackupDescription {
+        run: None,
         point: None,
         node: volume.node.clone(),
         location: volume.location(),

@@ -1,5 +1,5 @@
-//! Backs up each volume with the others of its pods, on the schedule, on request, or after an upgrade or a restore. Each
-//! such group has its own worker, so that none waits for the hooks or the errors of another.
+//! Backs up the volumes of a namespace, on the schedule, on request, or after an upgrade or a restore. The volumes of each
+//! pod have their own worker, so that none waits for the hooks or the errors of another. [`super::backup_run`] unites them.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use volume_api::record::{Beginning, CopyState, VolumeRecord};
 use volume_api::volume::LocalVolume;
 
 use super::backup_job::BackupAttempt;
+use super::backup_run::{BackupRun, PendingRuns, RunCause};
 use super::backup_times::{BackupCircumstances, DueBackup};
 use super::jobs::failed;
 use super::{NAME, VolumeCopyController, backup_times, group};
@@ -37,6 +38,7 @@ pub(super) struct BackupQueue {
     /// By volume.
     queue: WorkQueue<CompactString>,
     running: Mutex<RunningBackups>,
+    runs: PendingRuns,
     started: Instant,
 }
 
@@ -55,7 +57,12 @@ pub(super) struct GroupTurn<'a> {
 
 impl Default for BackupQueue {
     fn default() -> Self {
-        Self { queue: WorkQueue::new("volume_backup"), running: Mutex::default(), started: Instant::now() }
+        Self {
+            queue: WorkQueue::new("volume_backup"),
+            running: Mutex::default(),
+            runs: PendingRuns::default(),
+            started: Instant::now(),
+        }
     }
 }
 
@@ -96,6 +103,17 @@ fn created(volume: &LocalVolume) -> Timestamp {
     volume.object.metadata.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default()
 }
 
+/// Why a volume is due.
+fn cause_of(volume: &LocalVolume, due: DueBackup) -> RunCause {
+    let state = &volume.record.backup;
+    RunCause::requested_for(volume).unwrap_or(match due.occasion {
+        _ if state.failure.is_some() => RunCause::Retry,
+        Some(occasion) => RunCause::Change(occasion),
+        None if state.last_regular().is_none() => RunCause::Change(BackupOccasion::AfterUpgrade),
+        None => RunCause::Schedule,
+    })
+}
+
 impl VolumeCopyController {
     /// `None` while backups are off.
     pub(super) fn destination(&self) -> Option<&str> {
@@ -110,7 +128,9 @@ impl VolumeCopyController {
     }
 
     async fn sync_backup(&self, name: &str) -> SyncResult {
-        let Some(volume) = self.cached(name) else { return self.sync_adoption(name).await };
+        let volume = self.cached(name);
+        let has_run = self.backups.runs.retain(name, |run| volume.as_ref().is_some_and(|it| self.takes_part(it, run)));
+        let Some(volume) = volume else { return self.sync_adoption(name).await };
         if volume.is_released() {
             return self.sync_last_backup(volume).await;
         }
@@ -154,7 +174,7 @@ impl VolumeCopyController {
             self.keep_objects_current(&volume);
         }
         match self.backup_due(&volume).map(|due| due.time) {
-            Some(time) if time <= self.context.now() => self.sync_group(volume).await,
+            time if has_run || time.is_some_and(|time| time <= self.context.now()) => self.sync_group(volume).await,
             later => Ok(later.map(|time| self.time_until(time))),
         }
     }
@@ -227,6 +247,21 @@ impl VolumeCopyController {
         group::due(state, retry_max, now, |_| Some(planned?.time)).map(|time| DueBackup { time, occasion })
     }
 
+    fn due_now(&self, volume: &LocalVolume) -> Option<DueBackup> {
+        self.backup_due(volume).filter(|due| due.time <= self.context.now())
+    }
+
+    /// Unless a person asks, a new volume keeps the time of its first backup, and a recovery is left alone.
+    fn takes_part(&self, volume: &LocalVolume, run: &BackupRun) -> bool {
+        let record = &volume.record;
+        let is_wanted = match run.cause.request() {
+            Some(request) => record.backup.served.as_ref() != Some(request),
+            None if record.backup.last_regular().is_none() => self.due_now(volume).is_some(),
+            None => !record.awaits_objects,
+        };
+        is_wanted && volume.is_bound() && record.backup.is_expected && self.backup_obstacle(volume).is_none()
+    }
+
     fn circumstances_of<'a>(&self, volume: &'a LocalVolume) -> BackupCircumstances<'a> {
         let record = &volume.record;
         let now = self.context.now();
@@ -267,38 +302,73 @@ impl VolumeCopyController {
         for name in &turn.names {
             group.extend(self.live(name).await?.filter(|it| it.is_bound() && it.node == due.node));
         }
-        let now = self.context.now();
         let Some(first) = group.first().filter(|it| it.name == due.name) else { return Ok(None) };
-        let Some(planned) = self.backup_due(first).filter(|it| it.time <= now) else { return Ok(None) };
-        let occasion = match group.iter().filter_map(|it| it.record.requested_lifetime()).max() {
-            None => planned.occasion,
-            Some(BackupLifetime::BeforeRestore) => Some(BackupOccasion::BeforeRestore),
-            Some(BackupLifetime::ByRetention | BackupLifetime::UntilDeleted) => None,
-        };
-        let attempt = BackupAttempt { begun: now, method: CopyMethod::Frozen, occasion };
-
-        // The operation that has reserved the volume may be the very restore that waits for this backup.
-        let waits_for_operation = occasion != Some(BackupOccasion::BeforeRestore);
-        match (self.backup_obstacle(first), self.patience_left(first)) {
-            (None, _) => {}
-            (Some(CopyObstacle::Reserved), _) if waits_for_operation => return Ok(None),
-            (Some(obstacle), None) if first.record.open_backup_request().is_some() => {
-                self.record_backups(&group[..1], attempt, Err(failed(obstacle))).await?;
-                return Ok(None);
-            }
-            (Some(_), patience) => return Ok(patience),
+        let has_run = self.backups.runs.retain(&first.name, |run| self.takes_part(first, run));
+        let planned = self.due_now(first);
+        if planned.is_none() && !has_run {
+            return Ok(None);
+        }
+        if let Some(obstacle) = self.backup_obstacle(first) {
+            return self.meet_obstacle(first, obstacle).await;
         }
         if group.iter().any(|partner| self.patience_left(partner).is_some()) {
             return Err(Error::Wait("another volume of the pod is not ready for its backup"));
         }
 
+        let cause = planned.map(|planned| cause_of(first, planned));
+        let Some(run) = self.join_run(first, cause) else { return Ok(None) };
+        let occasion = match planned {
+            Some(planned) if run.cause.request().is_none() && first.record.open_backup_request().is_none() => {
+                planned.occasion
+            }
+            _ => run.cause.occasion(),
+        };
+        let attempt = BackupAttempt { run: &run, begun: self.context.now(), method: CopyMethod::Frozen, occasion };
         group.retain(|volume| self.backup_obstacle(volume).is_none());
         self.back_up_group(&due.node, group, attempt).await?;
+
+        // After an error, the run stays pending. A new one would have the other volumes backed up once more.
+        for name in &turn.names {
+            self.backups.runs.retain(name, |other| other.id != run.id);
+        }
         // The changes of the records bring the next sync.
         Ok(None)
     }
 
-    async fn back_up_group(&self, node: &str, group: Vec<LocalVolume>, attempt: BackupAttempt) -> Result<(), Error> {
+    /// A request fails at an obstacle that does not go by itself. All other backups wait.
+    async fn meet_obstacle(&self, volume: &LocalVolume, obstacle: CopyObstacle) -> SyncResult {
+        let patience = self.patience_left(volume);
+        let Some(cause) = RunCause::requested_for(volume).filter(|_| patience.is_none()) else { return Ok(patience) };
+        // The operation that has reserved the volume may be the very restore that waits for this backup.
+        let occasion = cause.occasion();
+        if obstacle != CopyObstacle::Reserved || occasion == Some(BackupOccasion::BeforeRestore) {
+            let run = &BackupRun::new(&volume.claim.namespace, cause);
+            let attempt = BackupAttempt { run, begun: self.context.now(), method: CopyMethod::Frozen, occasion };
+            self.record_backups(std::slice::from_ref(volume), attempt, Err(failed(obstacle))).await?;
+        }
+        Ok(None)
+    }
+
+    /// Returns the run of a volume's next backup. With a `cause`, it may begin one, and then queues the other volumes.
+    fn join_run(&self, volume: &LocalVolume, cause: Option<RunCause>) -> Option<Arc<BackupRun>> {
+        let namespace = &volume.claim.namespace;
+        let (run, entered) =
+            self.backups.runs.join(&volume.name, cause.map(|it| BackupRun::new(namespace, it)), |run| {
+                let others = self.backed_up_in(namespace).into_iter().filter(|other| other.name != volume.name);
+                others.filter(|other| self.takes_part(other, run)).map(|other| other.name).collect()
+            })?;
+        for name in entered {
+            self.backups.add(&name);
+        }
+        Some(run)
+    }
+
+    async fn back_up_group(
+        &self,
+        node: &str,
+        group: Vec<LocalVolume>,
+        attempt: BackupAttempt<'_>,
+    ) -> Result<(), Error> {
         let mut volumes = Vec::new();
         let mut claims = Vec::new();
         let mut method = CopyMethod::Live;

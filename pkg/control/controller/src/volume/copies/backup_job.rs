@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Secret};
 use kube::api::ObjectMeta;
 use volume_api::backup_objects::BackupOccasion;
+use volume_api::backup_request::BackupLifetime;
 use volume_api::hand_written::BackupObstacle;
 use volume_api::job::{
     BackupPolicy, ClaimName, CopyMethod, FileRoute, JobError, JobOutcome, PRUNE_FAILED, SavePurpose, SaveTask, Task,
@@ -16,6 +17,7 @@ use volume_api::room::BACKUPS_FULL;
 use volume_api::volume::LocalVolume;
 use volume_api::{excerpt, keys};
 
+use super::backup_run::{BackupRun, RunCause};
 use super::jobs::{NodeJob, REPORT_OFTEN, REPORT_RARELY, StepError, failed, is_same_intent};
 use super::objects::{ChosenObjects, keyed};
 use super::rollouts::FinishedBackup;
@@ -27,13 +29,14 @@ const NEIGHBOURS_MAX: usize = 256;
 const TURNED_OFF: &str = "backups of volumes are turned off; run `coracle settings set volume-backups=true`";
 
 #[derive(Clone, Copy)]
-pub struct BackupAttempt {
+pub struct BackupAttempt<'a> {
+    pub run: &'a BackupRun,
     pub begun: Timestamp,
     pub method: CopyMethod,
     pub occasion: Option<BackupOccasion>,
 }
 
-impl BackupAttempt {
+impl BackupAttempt<'_> {
     /// A person's request may have taken the place of the recovery's.
     fn precedes_restore(self, volumes: &[LocalVolume]) -> bool {
         self.occasion == Some(BackupOccasion::BeforeRestore) || volumes.iter().any(|it| it.record.awaits_objects)
@@ -56,7 +59,7 @@ impl VolumeCopyController {
         node: &str,
         volumes: &[LocalVolume],
         descriptions: &[BackupDescription],
-        attempt: BackupAttempt,
+        attempt: BackupAttempt<'_>,
     ) -> Result<JobOutcome, StepError> {
         let retention = self.settings.backups.as_ref().ok_or_else(|| failed(TURNED_OFF))?.retention;
         if let Some(volume) = volumes.iter().find(|volume| self.has_pods_elsewhere(volume)) {
@@ -70,7 +73,7 @@ impl VolumeCopyController {
         let keeps_all = is_retry(volumes) || attempt.occasion.is_some();
         let policy = BackupPolicy {
             retention: if keeps_all { Retention::All } else { retention },
-            is_requested: volumes.iter().any(|volume| volume.record.wants_lasting_backup()),
+            is_requested: attempt.run.cause.lifetime() == Some(BackupLifetime::UntilDeleted),
             reads_all: volumes.iter().any(|volume| volume.record.backup.reads_all),
             ..BackupPolicy::default()
         };
@@ -94,10 +97,10 @@ impl VolumeCopyController {
     pub(super) async fn record_backups(
         &self,
         volumes: &[LocalVolume],
-        attempt: BackupAttempt,
+        attempt: BackupAttempt<'_>,
         outcome: Result<JobOutcome, StepError>,
     ) -> Result<(), Error> {
-        let BackupAttempt { begun, method, occasion } = attempt;
+        let BackupAttempt { run, begun, method, occasion } = attempt;
         let is_interrupted = matches!(outcome, Err(StepError::Job(JobError::Interrupted(_))));
         let outcome = match outcome {
             Ok(outcome) => Ok(outcome),
@@ -111,7 +114,9 @@ impl VolumeCopyController {
         }
 
         let now = self.context.now();
-        let request = volumes.iter().find_map(|volume| volume.record.open_backup_request());
+        let request = run.cause.request();
+        let lacks_others = run.cause == RunCause::Retry
+            && volumes.first().is_some_and(|it| self.backed_up_in(&it.claim.namespace).len() > volumes.len());
         for (index, then) in volumes.iter().enumerate() {
             let record = |record: &mut VolumeRecord| match &outcome {
                 Ok(outcome) => {
@@ -120,6 +125,8 @@ impl VolumeCopyController {
                         .note_in(&mut record.upgrades);
                     record.backup.regular = occasion.map(|_| record.backup.last_regular().unwrap_or(begun));
                     record.backup.occasion = occasion;
+                    // If the backup of all has failed again, its retry asks for no further one.
+                    record.backup.lacks_others = lacks_others && !then.record.backup.lacks_others;
                     record.note_backup(begun, group::complete_copy(outcome, method, volumes, index));
                     record.note_point(outcome.point(index));
                     record.backup.destination = self.destination().map(str::to_owned);
@@ -134,7 +141,7 @@ impl VolumeCopyController {
                     record.compared_in.clear();
                 }
             };
-            self.finish_backup(then, then.record.open_backup_request().or(request), record).await?;
+            self.finish_backup(then, request, record).await?;
 
             if let Err(message) = &outcome {
                 self.tell(then, Warning, "BackupFailed", message);
@@ -191,6 +198,7 @@ impl VolumeCopyController {
         let is_own = |key: &str| [volume_binding::COPIES, volume_binding::DATA_NODE].contains(&key);
         metadata.annotations.get_or_insert_default().retain(|key, _| !is_own(key));
         BackupDescription {
+            run: None,
             neighbours: self.neighbours_of(volume),
             is_last: volume.is_released(),
             is_fallback: false,
@@ -216,7 +224,7 @@ struct GroupBackup<'a> {
     node: &'a str,
     volumes: &'a [LocalVolume],
     descriptions: &'a [BackupDescription],
-    attempt: BackupAttempt,
+    attempt: BackupAttempt<'a>,
     policy: BackupPolicy,
     secret: Secret,
 }
@@ -227,9 +235,9 @@ impl GroupBackup<'_> {
         let Self { controller, volumes, secret, .. } = self;
         controller.reachable(self.node)?;
         let Some(namespace) = volumes.first().map(|it| &it.claim.namespace) else { return Err(StepError::Outdated) };
-        let rollouts = controller.rollouts_in(namespace);
+        let run = self.attempt.run;
         let wants_present = self.attempt.precedes_restore(volumes);
-        let (objects, mut failure) = match controller.objects_for_backup(volumes, wants_present, secret).await {
+        let (objects, mut failure) = match controller.objects_for_backup(run, volumes, wants_present, secret).await {
             Ok(objects) => (objects, None),
             // A bucket that is out of reach takes no data either. The retry does not rely on that.
             Err(StepError::Job(error)) if is_retry(volumes) || matches!(error, JobError::Failed(_)) => {
@@ -239,7 +247,7 @@ impl GroupBackup<'_> {
         };
 
         let outcome = self.save_data(&objects).await?;
-        if controller.rollouts_in(namespace).has_versions_beyond(&rollouts) {
+        if controller.has_changed_since(run, namespace) {
             failure = failure.or(self.mark_objects_changed(&objects).await.err());
         }
         self.report_objects(failure).await?;
@@ -252,6 +260,7 @@ impl GroupBackup<'_> {
         let mut to_save = Vec::new();
         for (index, (volume, description)) in volumes.iter().zip(self.descriptions).enumerate() {
             let description = BackupDescription {
+                run: Some(attempt.run.id.clone()),
                 counter,
                 objects: objects.get(index).and_then(|chosen| Some(chosen.as_ref()?.id.clone())),
                 occasion: attempt.occasion,
@@ -270,8 +279,7 @@ impl GroupBackup<'_> {
             });
         }
 
-        let is_watched = volumes.iter().any(|volume| volume.record.open_backup_request().is_some());
-        let reports = if is_watched { REPORT_OFTEN } else { REPORT_RARELY };
+        let reports = if attempt.run.cause.request().is_some() { REPORT_OFTEN } else { REPORT_RARELY };
         let purpose = SavePurpose::backup(self.policy.clone());
         let task = Task::Save(SaveTask { purpose, method: attempt.method, volumes: to_save });
         controller.run_job(NodeJob { volumes, node, task, files: FileRoute::Backups, reports }).await

@@ -14,6 +14,8 @@ const RESTORED_AFTER: SignedDuration = SignedDuration::from_secs(3);
 const RESTORED_AT_LATEST: SignedDuration = SignedDuration::from_secs(30);
 /// No restore takes a backup from before a restore for the newest. So another one follows, also if the restore was given up.
 const RESTORE_GIVEN_UP_AFTER: SignedDuration = SignedDuration::from_mins(10);
+/// The time from a retry to the backup of the whole namespace, in which the retries of other volumes can end.
+const OTHERS_AFTER: SignedDuration = SignedDuration::from_secs(10);
 /// A backup may take as long as the schedule's interval, within these limits.
 const GRACE_MIN: SignedDuration = SignedDuration::from_mins(2);
 const GRACE_MAX: SignedDuration = SignedDuration::from_hours(6);
@@ -69,6 +71,9 @@ impl BackupCircumstances<'_> {
             }
             (Some(_), _) if state.occasion == Some(BackupOccasion::BeforeRestore) && self.after_upgrade.is_none() => {
                 (state.attempted?.checked_add(RESTORE_GIVEN_UP_AFTER).ok()?, Some(BackupOccasion::AfterRestore))
+            }
+            (Some(_), _) if state.lacks_others => {
+                (state.attempted?.checked_add(OTHERS_AFTER).ok()?, Some(BackupOccasion::AfterUpgrade))
             }
             (Some(_), _) => (self.after_upgrade?, Some(BackupOccasion::AfterUpgrade)),
         };
@@ -157,6 +162,13 @@ mod tests {
 
         record.forget_backup();
         assert_eq!(next(&record.backup, 206, None), (208, Some(BackupOccasion::AfterRestore)));
+    }
+
+    #[test]
+    fn a_retry_is_followed_by_a_backup_of_all_volumes() {
+        let mut state = CopyState { lacks_others: true, ..CopyState::default() };
+        state.succeed(at(100), Default::default());
+        assert_eq!(next(&state, 101, None), (110, Some(BackupOccasion::AfterUpgrade)));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use volume_api::volume::LocalVolume;
 use volume_plan::{ClusterFacts, last_backup};
 
 use super::backup_job::BackupAttempt;
+use super::backup_run::{BackupRun, RunCause};
 use super::jobs::{NodeJob, StepError, is_same_intent};
 use super::objects::keyed;
 use super::{VolumeCopyController, group};
@@ -102,7 +103,8 @@ impl VolumeCopyController {
     }
 
     async fn make_last_backup(&self, volumes: &[LocalVolume], begun: Timestamp) -> Result<(), Error> {
-        let attempt = BackupAttempt { begun, method: CopyMethod::Frozen, occasion: None };
+        let run = &BackupRun::new(&volumes[0].claim.namespace, RunCause::Deletion);
+        let attempt = BackupAttempt { run, begun, method: CopyMethod::Frozen, occasion: None };
         if let Some(outcome) = self.back_up_released(volumes, attempt).await.transpose() {
             return self.record_backups(volumes, attempt, outcome).await;
         }
@@ -126,7 +128,7 @@ impl VolumeCopyController {
     async fn back_up_released(
         &self,
         volumes: &[LocalVolume],
-        attempt: BackupAttempt,
+        attempt: BackupAttempt<'_>,
     ) -> Result<Option<JobOutcome>, StepError> {
         let mut has_data = false;
         for volume in volumes {

@@ -6,6 +6,7 @@
 
 mod backup;
 mod backup_job;
+mod backup_run;
 mod backup_times;
 mod comparison;
 mod effects;
@@ -361,6 +362,14 @@ impl VolumeCopyController {
 
     fn cached(&self, name: &str) -> Option<LocalVolume> {
         LocalVolume::of((*self.volumes.get("", name)?).clone()).ok()
+    }
+
+    /// The bound volumes of a namespace that get backups.
+    fn backed_up_in(&self, namespace: &str) -> Vec<LocalVolume> {
+        let claims = self.claims.list_namespace(namespace);
+        let mut volumes: Vec<_> = claims.iter().filter_map(|claim| self.cached(&claim.volume)).collect();
+        volumes.retain(|it| it.is_bound() && it.claim.namespace == namespace && it.record.backup.is_expected);
+        volumes
     }
 
     fn cached_on(&self, node: &str) -> Vec<LocalVolume> {

@@ -13,6 +13,7 @@ use volume_api::record::VolumeRecord;
 use volume_api::volume::LocalVolume;
 
 use super::VolumeCopyController;
+use super::backup_run::{BackupRun, RunObjects};
 use super::jobs::{StepError, failed};
 use super::object_listing::{ListedObjects, list_objects};
 use super::object_selection::usage_by_pod;
@@ -68,9 +69,7 @@ impl VolumeCopyController {
 
     /// Notes the finished upgrades in the records of the namespace's volumes, and saves the objects for those that need it.
     pub(super) async fn sync_namespace(&self, namespace: &str) -> SyncResult {
-        let claims = self.claims.list_namespace(namespace);
-        let mut volumes: Vec<_> = claims.iter().filter_map(|claim| self.cached(&claim.volume)).collect();
-        volumes.retain(|it| it.is_bound() && it.claim.namespace == namespace && it.record.backup.is_expected);
+        let mut volumes = self.backed_up_in(namespace);
         if volumes.is_empty() {
             return Ok(None);
         }
@@ -127,16 +126,31 @@ impl VolumeCopyController {
         list_objects(&self.context.client, namespace, self.context.now()).await.map_err(failed)
     }
 
+    async fn list_for_run(&self, namespace: &str) -> Result<RunObjects, StepError> {
+        let rollouts = self.rollouts_in(namespace);
+        Ok(RunObjects { listed: self.list_objects(namespace).await?, rollouts })
+    }
+
+    /// Whether an upgrade has begun since the run has listed its objects.
+    pub(super) fn has_changed_since(&self, run: &BackupRun, namespace: &str) -> bool {
+        run.objects.get().is_some_and(|objects| self.rollouts_in(namespace).has_versions_beyond(&objects.rollouts))
+    }
+
     /// Returns the objects for the backup of each volume. `wants_present` ignores the earlier ones, and does not replace them.
     pub(super) async fn objects_for_backup(
         &self,
+        run: &BackupRun,
         volumes: &[LocalVolume],
-        wants_present: bool,
+        mut wants_present: bool,
         secret: &Secret,
     ) -> Result<Vec<Option<ChosenObjects>>, StepError> {
         let mut listed = None;
         if let Some(volume) = volumes.iter().find(|volume| !volume.is_released()) {
-            let unlisted = &listed.insert(self.list_objects(&volume.claim.namespace).await?).unlisted;
+            let namespace = &volume.claim.namespace;
+            // The volume may have got newer objects while it has waited for its turn.
+            wants_present |= self.has_changed_since(run, namespace);
+            let objects = run.objects.get_or_try_init(|| self.list_for_run(namespace)).await?;
+            let unlisted = &listed.insert(&objects.listed).unlisted;
             if !unlisted.is_empty() {
                 let text =
                     format!("The backup lacks objects that are too large or cannot be listed: {}", unlisted.join(", "));
@@ -146,9 +160,9 @@ impl VolumeCopyController {
 
         let mut all = Vec::new();
         for volume in volumes {
-            all.push(match &listed {
+            all.push(match listed {
                 Some(listed) if wants_present => Some(self.save_objects(volume, listed, secret).await?),
-                _ => self.choose_objects(volume, listed.as_ref(), secret).await?,
+                _ => self.choose_objects(volume, listed, secret).await?,
             });
         }
         Ok(all)

@@ -156,17 +156,18 @@ pub struct FinishedBackup {
 
 impl FinishedBackup {
     pub fn note_in(&self, state: &mut UpgradeState) {
+        // The schedule and other volumes pick their moment without regard to the upgrade.
+        let is_early = state.finished.is_some_and(|time| self.begun.duration_since(time).abs() < SETTLING);
+        let is_chance = matches!(self.occasion, None | Some(BackupOccasion::AfterUpgrade)) && !self.was_requested;
+        let is_too_early = is_early && is_chance;
         match self.occasion {
             None => (state.backups, state.last_backup) = (0, None),
-            Some(BackupOccasion::AfterUpgrade) => {
+            Some(BackupOccasion::AfterUpgrade) if self.known_upgrade.is_some() && !is_too_early => {
                 (state.backups, state.last_backup) = (state.backups.saturating_add(1), Some(self.begun));
             }
-            Some(BackupOccasion::BeforeRestore | BackupOccasion::AfterRestore) => {}
+            Some(_) => {}
         }
 
-        // Only the schedule picks its moment without regard to the upgrade.
-        let is_early = state.finished.is_some_and(|time| self.begun.duration_since(time).abs() < SETTLING);
-        let is_too_early = is_early && self.occasion.is_none() && !self.was_requested;
         if state.finished == self.known_upgrade && !is_too_early {
             state.awaiting_backup.clear();
             state.finished = None;
@@ -266,6 +267,16 @@ mod tests {
         assert_eq!(look(state, 102, &upgraded), Some(120));
         back_up(state, 125, None);
         assert_eq!(look(state, 126, &upgraded), None);
+    }
+
+    #[test]
+    fn the_backups_for_other_changes_do_not_put_off_the_one_after_an_upgrade() {
+        let state = &mut UpgradeState::default();
+        look(state, 0, &[plain("a", "1", Finished)]);
+        back_up(state, 90, Some(BackupOccasion::AfterUpgrade));
+        look(state, 100, &[plain("a", "2", Finished)]);
+        back_up(state, 101, Some(BackupOccasion::AfterUpgrade));
+        assert_eq!(look(state, 102, &[plain("a", "2", Finished)]), Some(120));
     }
 
     #[test]

@@ -101,7 +101,7 @@ fn listed(server: &Host, namespace: &str, part: &str) -> anyhow::Result<Vec<Valu
 }
 
 fn after_upgrades(server: &Host) -> anyhow::Result<usize> {
-    Ok(listed(server, "vault", "versions")?.iter().filter(|row| row["notes"][0] == "after an upgrade").count())
+    Ok(listed(server, "vault", "versions")?.iter().filter(|row| row["notes"][0] == "after a change").count())
 }
 
 fn until_upgrades_have_their_backup(k: &Kubectl) -> anyhow::Result<()> {
