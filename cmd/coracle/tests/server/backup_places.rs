@@ -4,6 +4,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 
 use backup::{SaveHandle, SnapshotContents};
+use serde_json::json;
 
 use crate::backup_setup::setup_line;
 use crate::lab::{LabServer, write};
@@ -61,7 +62,56 @@ async fn an_old_copy_of_the_recovery_file_learns_of_a_move() {
 }
 
 #[tokio::test]
-async fn a_directory_works_like_a_bucket_while_its_disk_is_there() {
+async fn a_directory_opens_only_with_its_recovery_file() {
+    let mut server = LabServer::start().await;
+    let secret = json!({"metadata": {"name": "db"}, "stringData": {"password": "correct-horse"}});
+    server.send("POST", "/api/v1/namespaces/default/secrets", secret).await;
+    let refusal = server.run("backup setup ./usb --recovery-key usb/recovery.key").unwrap_err();
+    assert_says(&refusal, "would lie with the backups");
+    assert_says(&server.run("backup setup ./data").unwrap_err(), "without encryption");
+    assert!(!server.path("usb").exists());
+
+    assert_says(&server.run("backup setup ./usb").unwrap(), "is on the system disk");
+    server.run("backup setup").unwrap();
+    server.run("backup now").unwrap();
+    assert_says(&server.run("backup ls usb").unwrap(), "on-demand-");
+    server.stop();
+    server.run("backup test recovery.key -d blank").unwrap();
+
+    fs::rename(server.path("usb"), server.path("moved")).unwrap();
+    assert!(backup::directory::list(&server.path("moved")).unwrap().is_empty());
+    assert_says(&server.run("backup test recovery.key -d blank").unwrap_err(), "is not mounted");
+    let names =
+        fs::read_dir(server.path("moved")).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let files = Vec::from_iter(names.filter(|name| name.starts_with("on-demand-")).map(|name| format!("moved/{name}")));
+    let export = format!("snapshot export {} -n default", files.join(" "));
+    for (command, result) in [
+        ("backup test moved", "A restore would work"),
+        ("backup ls moved", "on-demand-"),
+        ("recover moved --dry-run", "etcd-s3-endpoint"),
+        (&export, "password: Y29ycmVjdC1ob3JzZQ=="),
+    ] {
+        assert_says(&server.run(&format!("{command} -d blank")).unwrap_err(), "give their recovery file");
+        assert_says(&server.run(&format!("{command} -d blank --recovery-key recovery.key")).unwrap(), result);
+    }
+}
+
+#[tokio::test]
+async fn the_plain_directory_of_an_earlier_setup_gets_backups_and_fails_the_status() {
+    let mut server = LabServer::start().await;
+    let directory = server.path("usb");
+    let drop_ins = server.path(&format!("{CONFIG}.d"));
+    fs::create_dir_all(&drop_ins).unwrap();
+    write(&drop_ins.join("80-backups.yaml"), &format!("snapshot-dir: {}\n", directory.display()));
+    server.restart("data").await;
+
+    server.run("backup now").unwrap();
+    assert!(!backup::directory::list(&directory).unwrap().is_empty());
+    assert_says(&server.run("status").unwrap_err(), &format!("`coracle backup setup {}`", directory.display()));
+}
+
+#[tokio::test]
+async fn a_snapshot_dir_is_used_only_while_its_disk_is_there() {
     let mut server = LabServer::start().await;
     let [disk, away] = ["usb", "away"].map(|name| server.path(name));
     let directory = disk.join("coracle");

@@ -72,15 +72,6 @@ impl LocalService {
         drop_in_directory(Path::new(&self.setting("config"))).join(name)
     }
 
-    /// The last file in the drop-in directory that has this key.
-    pub fn drop_in_with(&self, key: &str) -> std::io::Result<Option<PathBuf>> {
-        let has_key = |text: &str| text.lines().any(|line| line.split_once(':').is_some_and(|(own, _)| own == key));
-        let all = files::local(&[self.drop_in_named("")])?.into_iter();
-        let with_key =
-            all.filter(|(file, bytes)| file.extension() == Some("yaml".as_ref()) && has_key(&text::decode(bytes)));
-        Ok(with_key.map(|(file, _)| file).max())
-    }
-
     /// Writes to a file in the drop-in directory, and keeps that file's other keys.
     pub fn add_settings(&self, file: &Path, added: &BTreeMap<String, String>) -> anyhow::Result<()> {
         if added.is_empty() {

@@ -2,11 +2,11 @@
 
 use anyhow::{Context as _, bail, ensure};
 use cluster_settings::{SettingValue, SettingsChange};
-use offsite::{BucketAddress, BucketLookup};
+use offsite::{BucketAddress, BucketLookup, DiskAddress};
 
 use crate::backups::SetupOptions;
 use crate::cluster_wide::RULES;
-use crate::recovery_file::{AUTHORITY, RecoverySettings, bucket_url, endpoint};
+use crate::recovery_file::{AUTHORITY, ENDPOINT, RecoverySettings, bucket_url, disk, endpoint};
 
 pub const ACCESS_KEY: &str = "etcd-s3-access-key";
 pub const SECRET_KEY: &str = "etcd-s3-secret-key";
@@ -14,8 +14,9 @@ pub const SESSION_TOKEN: &str = "etcd-s3-session-token";
 pub const RECIPIENTS: &str = "snapshot-recipient";
 const REGION: &str = "etcd-s3-region";
 /// A recovery needs these besides the bucket.
-const SWITCHES: [(&str, &str); 3] =
-    [("log-archive", "true"), ("volume-backups", "true"), ("disable-snapshots", "false")];
+const SWITCHES: [(&str, &str); 2] = [("volume-backups", "true"), ("disable-snapshots", "false")];
+/// A disk keeps its present setting. The log would never let it rest, and a directory of FAT32 holds less than a day of it.
+const LOG_ARCHIVE: (&str, &str) = ("log-archive", "true");
 
 fn is_of_bucket(key: &str) -> bool {
     RULES.has(key, |rules| rules.is_of_bucket)
@@ -52,6 +53,11 @@ pub fn choose(
         ensure!(key == AUTHORITY || !text.contains(char::is_control), "the value for {key} has a control character");
     }
     Ok(chosen)
+}
+
+/// The settings of a directory that takes the place of the bucket.
+pub fn of_disk(disk: &DiskAddress) -> RecoverySettings {
+    [("etcd-s3".to_owned(), true.to_string()), (ENDPOINT.to_owned(), disk.to_string())].into()
 }
 
 fn of_url(
@@ -94,9 +100,10 @@ pub fn change(present: &RecoverySettings, bucket: &RecoverySettings, recipient: 
     let default = |key: &str| RULES.defaults.get(key).map(SettingValue::joined).unwrap_or_default();
     let text_in = |settings: &RecoverySettings, key: &str| settings.get(key).cloned().unwrap_or_else(|| default(key));
     let of_bucket = RULES.rules.keys().filter(|key| is_of_bucket(key)).map(|key| (key.as_str(), text_in(bucket, key)));
+    let switches = SWITCHES.into_iter().chain(disk(bucket).is_none().then_some(LOG_ARCHIVE));
 
     let mut change = SettingsChange { values: Default::default() };
-    for (key, text) in of_bucket.chain(SWITCHES.map(|(key, text)| (key, text.to_owned()))) {
+    for (key, text) in of_bucket.chain(switches.map(|(key, text)| (key, text.to_owned()))) {
         if text != text_in(present, key) {
             let value = (key != AUTHORITY || !text.is_empty()).then(|| SettingValue::new(vec![text]));
             change.values.insert(key.to_owned(), value);
@@ -150,6 +157,17 @@ mod tests {
             assert_eq!(changed(url, PRESENT, "AWS_REGION=other", "old"), "");
         }
         assert_eq!(changed(None, PRESENT, "", "new"), "snapshot-recipient=old,new");
+    }
+
+    #[test]
+    fn a_disk_keeps_no_keys_of_the_bucket() {
+        let wanted = of_disk(&DiskAddress::parse("file://one/mnt/usb").unwrap());
+        let values = change(&pairs(PRESENT), &wanted, "old").values.into_iter();
+        let texts = Vec::from_iter(values.map(|(key, value)| format!("{key}={}", value.unwrap().joined())));
+        assert_eq!(
+            texts.join(" ").replace("etcd-s3-", ""),
+            "access-key= bucket= endpoint=file://one/mnt/usb folder= secret-key="
+        );
     }
 
     #[test]

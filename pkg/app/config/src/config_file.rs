@@ -112,6 +112,7 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
 
     let mut warning = None;
     if recovery_flags::takes_file(command) {
+        recovery_flags::drop_descriptions(&mut arguments);
         let mut names_a_store = false;
         for index in at + 1..arguments.len() {
             let before = arguments[index - 1].to_string_lossy();

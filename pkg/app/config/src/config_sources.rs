@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 
 use crate::config_values::{self, ConfigValue};
 
-const DEFAULT_PATH: &str = "/etc/coracle/config.yaml";
+pub const DEFAULT_PATH: &str = "/etc/coracle/config.yaml";
 pub const VARIABLE: &str = "CORACLE_CONFIG_FILE";
 
 /// Values by key, each with the last file that has it.

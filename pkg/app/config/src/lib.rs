@@ -48,6 +48,7 @@ pub mod offsite;
 pub mod openrc;
 mod output_format;
 mod parsers;
+pub mod plain_directory;
 pub mod portable;
 pub mod reconnect;
 pub mod recover;

@@ -1,4 +1,4 @@
-//! Flags for backups in an S3 bucket.
+//! Flags for backups in an S3 bucket, or on a disk that takes its place.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use clap::builder::Resettable::Reset;
 use clap::{Args, Command, FromArgMatches as _};
 use jiff::Timestamp;
 use offsite::timelines::TimelineId;
-use offsite::{AgeRecipient, Bucket, BucketLookup, OffsiteTarget, RecoveryKey};
+use offsite::{AgeRecipient, Bucket, BucketLookup, DiskAddress, OffsiteTarget, RecoveryKey};
 
 use crate::parsers::parse_duration;
 use crate::recovery_file::{RecoveryFile, RecoverySettings, flag_value};
@@ -21,7 +21,7 @@ pub struct BucketOptions {
     /// Keep snapshots in an S3 bucket too
     #[arg(long, alias = "s3", add = CLUSTER_BUCKET)]
     pub etcd_s3: bool,
-    /// Host and port of the S3 server
+    /// Host and port of the S3 server, or file://SERVER/DIR for a directory on a disk of that server
     #[arg(long, alias = "s3-endpoint", value_name = "HOST", default_value = "s3.amazonaws.com")]
     #[arg(add = CLUSTER_BUCKET)]
     pub etcd_s3_endpoint: String,
@@ -92,6 +92,11 @@ impl BucketOptions {
         parsed.map_err(|error| anyhow!(crate::config_keys::summary(&error)))
     }
 
+    /// The directory that takes the place of a bucket.
+    pub fn disk(&self) -> Option<DiskAddress> {
+        DiskAddress::parse(&self.etcd_s3_endpoint).filter(|_| self.etcd_s3)
+    }
+
     fn session_token(&self) -> Option<String> {
         self.etcd_s3_session_token.clone().filter(|token| !token.is_empty())
     }
@@ -101,8 +106,13 @@ impl BucketOptions {
         Self { is_read_only: backup::rehearsal::is_marked(data_dir), ..self.clone() }
     }
 
-    /// The keys of a configuration file that give a server this bucket. They include the secret key.
-    pub fn as_settings(&self) -> Vec<(&'static str, String)> {
+    /// The keys of a configuration file that give the `server` of this machine this bucket. They include the secret key.
+    pub fn as_settings(&self, server: &str) -> Vec<(&'static str, String)> {
+        if let Some(disk) = self.disk() {
+            let own = DiskAddress { server: Some(server.to_owned()), ..disk };
+            return vec![("etcd-s3", true.to_string()), ("etcd-s3-endpoint", own.to_string())];
+        }
+
         let authority = self.etcd_s3_endpoint_ca.as_ref().and_then(|file| std::path::absolute(file).ok());
         let all = [
             ("etcd-s3", Some(self.etcd_s3.to_string())),
@@ -126,6 +136,14 @@ impl BucketOptions {
         if !self.etcd_s3 {
             return Ok(None);
         }
+        let bucket = match self.disk() {
+            Some(disk) => Bucket::on_disk(disk, self.etcd_s3_timeout)?,
+            None => self.open_s3()?,
+        };
+        Ok(Some(if self.is_read_only { bucket.read_only() } else { bucket }))
+    }
+
+    fn open_s3(&self) -> anyhow::Result<Bucket> {
         let needed = |value: &Option<String>, flag: &str| {
             value.clone().filter(|value| !value.is_empty()).with_context(|| format!("--etcd-s3 needs --etcd-s3-{flag}"))
         };
@@ -145,8 +163,7 @@ impl BucketOptions {
             is_plain_http: self.etcd_s3_insecure,
             timeout: self.etcd_s3_timeout,
         };
-        let bucket = Bucket::open(&settings).context("--etcd-s3")?;
-        Ok(Some(if self.is_read_only { bucket.read_only() } else { bucket }))
+        Bucket::open(&settings).context("--etcd-s3")
     }
 }
 
@@ -254,8 +271,10 @@ pub(crate) fn parse_moment(text: &str) -> Result<RestorePoint, &'static str> {
 
 impl SourceOptions {
     pub fn recovery_key(&self) -> anyhow::Result<RecoveryKey> {
-        let file =
-            self.recovery_key.as_ref().context("backups in the bucket are encrypted: give --recovery-key FILE")?;
+        let file = self
+            .recovery_key
+            .as_ref()
+            .context("these backups are encrypted: give their recovery file with --recovery-key FILE")?;
         read_recovery_key(file)
     }
 }

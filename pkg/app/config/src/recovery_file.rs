@@ -10,12 +10,13 @@ use std::sync::OnceLock;
 
 use anyhow::{Context as _, ensure};
 use component_base::durable;
-use offsite::RecoveryKey;
+use offsite::{DiskAddress, RecoveryKey};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::recovery_text::{self, HEADER, MARK, MendedText};
 
 pub const AUTHORITY: &str = "etcd-s3-endpoint-ca";
+pub const ENDPOINT: &str = "etcd-s3-endpoint";
 pub const SECRETS_KEYS: &str = "secrets-encryption-key-file";
 const IN_MEMORY: &str = "/proc/self/fd/";
 
@@ -103,12 +104,21 @@ fn lines_of(mark: &str, settings: &RecoverySettings) -> Vec<String> {
 
 /// `HOST[:PORT]`
 pub fn endpoint(settings: &RecoverySettings) -> &str {
-    let endpoint = settings.get("etcd-s3-endpoint").map_or(offsite::AMAZON, String::as_str);
+    let endpoint = settings.get(ENDPOINT).map_or(offsite::AMAZON, String::as_str);
     endpoint.split_once("://").map_or(endpoint, |(_, host)| host).trim_end_matches('/')
 }
 
-/// `HOST/BUCKET/FOLDER`, or `None` if the settings name no bucket.
+/// The directory that the settings name in place of a bucket.
+pub fn disk(settings: &RecoverySettings) -> Option<DiskAddress> {
+    DiskAddress::parse(settings.get(ENDPOINT)?)
+}
+
+/// `HOST/BUCKET/FOLDER` or a directory, or `None` if the settings name neither.
 pub fn bucket_url(settings: &RecoverySettings) -> Option<String> {
+    if let Some(disk) = disk(settings) {
+        return Some(disk.directory.display().to_string());
+    }
+
     let folder = settings.get("etcd-s3-folder").map_or("", |folder| folder.trim_matches('/'));
     let url = format!("{}/{}/{folder}", endpoint(settings), settings.get("etcd-s3-bucket")?);
     Some(url.trim_end_matches('/').to_owned())

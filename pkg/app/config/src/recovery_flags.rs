@@ -4,8 +4,9 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use clap::Command;
+use offsite::DiskAddress;
 
 use crate::config_sources::Settings;
 use crate::config_values::ConfigValue;
@@ -13,6 +14,7 @@ use crate::recovery_file::{self, RecoveryFile, RecoverySettings, SECRETS_KEYS, b
 use crate::recovery_text;
 
 const FLAG: &str = "--recovery-key";
+const ENDPOINT_FLAG: &str = "--etcd-s3-endpoint";
 
 pub(crate) fn takes_file(command: &Command) -> bool {
     ["recovery_key", "etcd_s3"].iter().all(|id| command.get_arguments().any(|flag| flag.get_id() == id))
@@ -27,13 +29,38 @@ pub(crate) fn names_a_store(command: &Command, word: &OsString) -> bool {
     command.get_name() == "recover" && !text.starts_with('-') && (!text.contains('/') || Path::new(word).exists())
 }
 
-/// Lets `coracle recover DIR` mean `coracle recover --snapshot-dir DIR`, if the directory has backups. These then count
-/// instead of the machine's bucket.
+/// Lets `coracle recover DIR` read the backups in that directory instead of the machine's own. An encrypted one becomes the
+/// bucket, and one with plain snapshots the `--snapshot-dir`.
 pub(crate) fn mark_if_directory(command: &Command, word: &mut OsString, settings: &mut Settings) {
-    if ["recover", "test", "drill", "ls"].contains(&command.get_name()) && backup::disk::has_backups(Path::new(word)) {
-        *word = ["--snapshot-dir=".into(), word.clone()].into_iter().collect();
-        settings.retain(|key, _| !key.starts_with("etcd-s3"));
+    if !["recover", "test", "drill", "ls"].contains(&command.get_name()) || !backup::disk::has_backups(Path::new(word))
+    {
+        return;
     }
+
+    let encrypted = Path::new(word).canonicalize().ok().filter(|directory| backup::disk::is_encrypted(directory));
+    let own = recovery_file::disk(&texts_of(settings)).map(|disk| disk.directory);
+    if command.get_name() == "ls" && encrypted.is_some() && encrypted == own {
+        // A server lists its own backups without the recovery file.
+        *word = "--etcd-s3".into();
+        return;
+    }
+
+    settings.retain(|key, _| !key.starts_with("etcd-s3"));
+    *word = match encrypted {
+        Some(directory) => {
+            settings.insert("etcd-s3".to_owned(), (ConfigValue::Texts(vec![true.to_string()]), directory.clone()));
+            format!("{ENDPOINT_FLAG}={}", DiskAddress { server: None, directory }).into()
+        }
+        None => ["--snapshot-dir=".into(), word.clone()].into_iter().collect(),
+    };
+}
+
+/// A pattern of the shell finds a snapshot on a disk together with its description. Only the snapshot counts.
+pub(crate) fn drop_descriptions(arguments: &mut Vec<OsString>) {
+    let all = arguments.clone();
+    let is_description =
+        |file: &Path| file.extension() == Some("json".as_ref()) && all.contains(&file.with_extension("age").into());
+    arguments.retain(|word| !is_description(Path::new(word)));
 }
 
 /// Lets `coracle recover FILE` mean `coracle recover --recovery-key FILE`, if that is a recovery file, even a damaged one.
@@ -58,7 +85,11 @@ pub(crate) fn add(
     arguments: &[OsString],
     settings: &mut Settings,
 ) -> anyhow::Result<Option<String>> {
-    let Some(path) = value_of(arguments, FLAG) else { return Ok(None) };
+    let given = value_of(arguments, ENDPOINT_FLAG).or(value_of(arguments, "--s3-endpoint"));
+    let Some(path) = value_of(arguments, FLAG) else {
+        let Some(DiskAddress { directory, .. }) = given.and_then(DiskAddress::parse) else { return Ok(None) };
+        bail!("the backups in {} are encrypted: give their recovery file with {FLAG} FILE", directory.display());
+    };
     let is_test = command.get_name() == "test";
     let mut added = match RecoveryFile::read(Path::new(path)) {
         Ok(file) => file.settings,
@@ -70,7 +101,6 @@ pub(crate) fn add(
 
     let own = texts_of(settings);
     let of_machine = bucket_url(&own);
-    let given = value_of(arguments, "--etcd-s3-endpoint").or(value_of(arguments, "--s3-endpoint"));
     if given.is_some_and(|given| given != recovery_file::endpoint(&added)) || of_machine.is_some() && !is_test {
         added.retain(|key, _| key == SECRETS_KEYS);
     } else {

@@ -1,12 +1,13 @@
-//! Keeps the backups of volumes in one place when there is no bucket.
+//! Keeps the backups of volumes in one place when not all servers reach it.
 //!
-//! The server that makes the first backup puts its name on the Secret of the key, and into a file in its directory. Another
-//! leader that finds this file shares the directory. One that does not find it refuses, because no restore would see
-//! backups that are spread over the servers.
+//! The settings name the server that has the disk of `coracle backup setup DIR`. Without a setup, the server that makes the
+//! first backup puts its name on the Secret of the key, and into a file in its directory. Another leader that finds this
+//! file shares the directory. One that does not find it refuses, because no restore would see backups that are spread over
+//! the servers.
 
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use async_trait::async_trait;
 use backup::SnapshotKeeper;
 use backup::disk::SnapshotDisk;
@@ -23,13 +24,17 @@ use volume_api::timelines::TimelineLabel;
 use volume_relay::{BackupPlace, RelayHost};
 
 use crate::context::ServerContext;
+use crate::problems::backup_disk;
 
 /// Pauses this server's controllers, unless it can make the backups that `home` has.
 pub async fn leave_controllers_to(context: &ServerContext, home: &str) {
     let options = context.current_options();
     let directory =
         backup::keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref());
-    let has_place = options.offsite.bucket.etcd_s3 || BackupPlace::new(None, directory).is_directory_of(home).await;
+    let has_place = match options.offsite.bucket.etcd_s3 {
+        true => backup_disk::other_server(&options, &context.node_name).is_none(),
+        false => BackupPlace::new(None, directory).is_directory_of(home).await,
+    };
     if !has_place && home != context.node_name {
         tracing::info!(server = home, "leaving the controllers to the server that has the backups of volumes");
         context.controllers_pause.notify_waiters();
@@ -59,7 +64,21 @@ impl RelayHost for BackupHome {
 impl BackupHome {
     async fn check(&self, place: &BackupPlace, writes: bool) -> anyhow::Result<()> {
         ensure!(self.makes_backups || !writes, "this server only reads the backups of volumes");
-        let BackupPlace::Directory(directory) = place else { return Ok(()) };
+        match place {
+            BackupPlace::Bucket(folder) => self.check_disk(folder.bucket()).await,
+            BackupPlace::Directory(directory) => self.check_directory(place, directory, writes).await,
+        }
+    }
+
+    async fn check_disk(&self, bucket: &offsite::Bucket) -> anyhow::Result<()> {
+        let server = &self.server;
+        if let Some(home) = bucket.disk().and_then(|disk| disk.other_server(server)) {
+            bail!("the backups are in {} on {home}, which the leading server {server} lacks", bucket.location(""));
+        }
+        Ok(bucket.check_mounted().await?)
+    }
+
+    async fn check_directory(&self, place: &BackupPlace, directory: &Path, writes: bool) -> anyhow::Result<()> {
         self.keeper.on_disk(if writes { SnapshotDisk::prepare } else { SnapshotDisk::check }).await?;
         let secrets: Api<Secret> = Api::namespaced(self.admin.clone(), keys::NAMESPACE);
         let secret = secrets.get_opt(keys::SECRET).await?.unwrap_or_default();

@@ -24,7 +24,9 @@ pub fn start(
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     let options = context.current_options();
-    if !options.volumes.volume_backups || options.offsite.bucket.etcd_s3 || options.disable_controller_manager {
+    let bucket = &options.offsite.bucket;
+    let has_disk = bucket.disk().is_some_and(|disk| disk.server.as_ref() == Some(&context.node_name));
+    if !options.volumes.volume_backups || (bucket.etcd_s3 && !has_disk) || options.disable_controller_manager {
         return Ok(());
     }
 
@@ -38,7 +40,7 @@ pub fn start(
             let lease = storage.get(LEASE).map(|lease| lease.decode()).unwrap_or_default();
             let is_taken =
                 lease["spec"]["holderIdentity"].as_str().is_some_and(|holder| ![&identity, ""].contains(&holder));
-            if is_taken && is_home(&storage, &server) {
+            if is_taken && (has_disk || is_home(&storage, &server)) {
                 peers.ask_for_controllers().await;
                 pause.wait().await;
                 asked = Instant::now();

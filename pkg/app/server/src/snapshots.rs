@@ -21,8 +21,9 @@ use serde_json::json;
 use storage::Storage;
 use volume_relay::BackupPlace;
 
+use crate::backup_audit;
 use crate::context::ServerContext;
-use crate::{backup_address, backup_audit};
+use crate::problems::backup_disk;
 
 const NO_QUORUM: &str = "this server reaches no quorum, so the snapshot may lack the newest changes";
 /// How often a client that waits for a snapshot gets its progress.
@@ -35,7 +36,7 @@ fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
         pki: context.pki.clone(),
         token: options.common.data_dir.join("server/token"),
         directory: keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
-        disk: backup_address::chosen_disk(options),
+        disk: backup_disk::chosen_disk(options),
         node: context.node_name.clone(),
         settings: options.shared_settings(),
         uploads: false,
@@ -67,7 +68,9 @@ impl SnapshotApi {
         admin: Option<client::Client>,
     ) -> anyhow::Result<Option<OffsiteTarget>> {
         let offsite = if options.is_rehearsal { None } else { options.offsite.open()? };
-        let auditor = if options.volumes.volume_backups { admin } else { None };
+        let offsite = offsite.and_then(|target| target.on_server(self.0.node(), &options.common.data_dir));
+        let is_elsewhere = backup_disk::other_server(options, self.0.node()).is_some();
+        let auditor = admin.filter(|_| options.volumes.volume_backups && !is_elsewhere);
         self.0.set_uploads(offsite.is_some());
         *self.1.lock() = BackupTargets { offsite: offsite.clone(), auditor };
         Ok(offsite)

@@ -49,7 +49,9 @@ pub fn settings(
     admin: &Client,
 ) -> anyhow::Result<VolumeCopySettings> {
     let options = &context.current_options();
+    // A server that lacks the disk keeps the plain target. It must not fall back to its own directory.
     let bucket = options.offsite.open()?;
+    let bucket = bucket.clone().and_then(|it| it.on_server(&context.node_name, &options.common.data_dir)).or(bucket);
     let snapshots = &options.snapshots;
     let cron = (!snapshots.disable_snapshots).then(|| snapshots.snapshot_schedule_cron.clone());
     let next_time = Arc::new(move |time| cron.as_ref()?.next(time));

@@ -1,4 +1,4 @@
-//! Tells whether the disk of a configured snapshot directory is mounted.
+//! Tells whether the disk of a directory with backups is mounted.
 //!
 //! Without its disk, a mount point is an empty directory on the system disk. Backups there would look healthy, and would
 //! be lost with the machine. So the server leaves a mark in the directory, and notes in its data directory that it has.
@@ -25,7 +25,7 @@ struct MarkedDirectory {
     is_on_system_disk: bool,
 }
 
-/// The directory of the setting `snapshot-dir`, as one server sees it.
+/// The directory of `coracle backup setup DIR` or of the setting `snapshot-dir`, as one server sees it.
 #[derive(Clone, Debug)]
 pub struct SnapshotDisk {
     directory: PathBuf,
@@ -34,7 +34,13 @@ pub struct SnapshotDisk {
 
 /// Whether a server has saved snapshots in this directory.
 pub fn has_backups(directory: &Path) -> bool {
-    directory.join(MARK).exists() || has_snapshots(directory)
+    directory.join(MARK).exists() || is_encrypted(directory) || has_snapshots(directory)
+}
+
+/// Whether the directory has snapshots that need a recovery key.
+pub fn is_encrypted(directory: &Path) -> bool {
+    let is_snapshot = |name: &String| name.strip_suffix(".age").and_then(directory::time_of).is_some();
+    directory::names(directory).is_ok_and(|all| all.iter().any(is_snapshot))
 }
 
 fn has_snapshots(directory: &Path) -> bool {
@@ -73,6 +79,17 @@ impl SnapshotDisk {
         [Path::new("/"), self.data_dir.as_path()].map(device_of).contains(&device_of(&self.directory))
     }
 
+    /// Whether a file is in the directory, or would leave the machine with its disk. Neither path may have links.
+    pub fn holds(&self, file: &Path) -> bool {
+        file.starts_with(&self.directory)
+            || (!self.is_on_system_disk() && device_of(file) == device_of(&self.directory))
+    }
+
+    /// Whether this is the directory that the server has used last.
+    pub fn is_known(&self) -> Result<bool, Error> {
+        Ok(self.marked()?.is_some_and(|marked| marked.path == self.directory))
+    }
+
     fn marked(&self) -> Result<Option<MarkedDirectory>, Error> {
         let file = self.data_dir.join(NOTE);
         let Some(text) = files::read(&file)? else { return Ok(None) };
@@ -83,7 +100,7 @@ impl SnapshotDisk {
     pub fn check(&self) -> Result<(), Error> {
         let Some(marked) = self.marked()?.filter(|marked| marked.path == self.directory) else { return Ok(()) };
         let has_mark = self.directory.join(MARK).exists();
-        let has_snapshots = !has_mark && has_snapshots(&self.directory);
+        let has_snapshots = !has_mark && has_backups(&self.directory);
         match is_mounted(marked.is_on_system_disk, self.is_on_system_disk(), has_mark, has_snapshots) {
             true => Ok(()),
             false => Err(Error::NotMounted(self.directory.clone())),

@@ -62,7 +62,7 @@ impl<R: Fn(&str, &str)> LogArchiver<R> {
     }
 
     async fn archive_while_leading(&self, stop: &Shutdown) {
-        let mut leads = self.keeper.storage().leadership();
+        let mut leads = self.offsite.leadership(&self.keeper);
         while !stop.is_triggered()
             && stop.race(async { leads.wait_for(|leads| *leads).await.is_ok() }).await == Some(true)
         {

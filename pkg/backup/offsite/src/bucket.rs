@@ -1,4 +1,4 @@
-//! A folder in an S3 bucket. Each operation has a time limit, and retries requests that fail.
+//! A folder in an S3 bucket or on a disk. Each operation has a time limit, and retries requests that fail.
 
 use std::io::Cursor;
 use std::ops::Range;
@@ -10,6 +10,7 @@ use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::{self, AmazonS3Builder};
+use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
 use sha2::{Digest as _, Sha256};
@@ -17,10 +18,11 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::Instant;
 
 use crate::checksum::Checksum;
+use crate::disk::MountGuard;
 use crate::objects::{BucketObject, DownloadCache};
 use crate::transport::S3Transport;
 use crate::versions::VersionLister;
-use crate::{Error, S3Settings};
+use crate::{DiskAddress, Error, S3Settings};
 
 /// Larger objects are uploaded in parts of this size.
 const PART_BYTES: usize = 8 << 20;
@@ -46,7 +48,9 @@ pub struct Bucket {
     pub(crate) name: String,
     pub(crate) directory: Path,
     pub(crate) timeout: Duration,
-    /// `None` in tests without a server.
+    /// `None` for an S3 bucket.
+    pub(crate) mount: Option<MountGuard>,
+    /// `None` without an S3 server.
     pub(crate) versions: Option<Arc<VersionLister>>,
     pub(crate) memory: Arc<DownloadCache>,
 }
@@ -87,6 +91,27 @@ impl Bucket {
         })
     }
 
+    /// Touches no file yet. A write is on the disk when it returns.
+    pub fn on_disk(address: DiskAddress, timeout: Duration) -> Result<Self, Error> {
+        let wrong = || Error::Settings(format!("{:?} is no path for backups", address.directory));
+        let directory = address.directory.to_str().and_then(|text| Path::parse(text).ok()).ok_or_else(wrong)?;
+        // A folder of S3 ends with its last object, and listings rely on that.
+        let store = LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true);
+        Ok(Self { mount: Some(MountGuard { address, own: None }), ..Self::on(Arc::new(store), "", directory, timeout) })
+    }
+
+    /// `None` for an S3 bucket.
+    pub fn disk(&self) -> Option<&DiskAddress> {
+        self.mount.as_ref().map(|mount| &mount.address)
+    }
+
+    /// Fails if the bucket is on a disk that is not mounted. Every operation checks this by itself.
+    pub async fn check_mounted(&self) -> Result<(), Error> {
+        let Some(mount) = &self.mount else { return Ok(()) };
+        let checking = tokio::time::timeout(self.timeout, mount.check());
+        checking.await.map_err(|_| Error::Timeout { location: self.location(""), limit: self.timeout })?
+    }
+
     pub(crate) fn on(store: Arc<dyn ObjectStore>, name: &str, directory: Path, timeout: Duration) -> Self {
         Self {
             with_checksums: store.clone(),
@@ -98,6 +123,7 @@ impl Bucket {
             name: name.to_owned(),
             directory,
             timeout,
+            mount: None,
             versions: None,
             memory: Arc::default(),
         }
@@ -159,12 +185,16 @@ impl Bucket {
         self.versions.as_ref().map_or("", |versions| &versions.url)
     }
 
-    /// `s3://BUCKET/FOLDER/NAME`
+    /// `s3://BUCKET/FOLDER/NAME`, or the path of the file on a disk.
     pub fn location(&self, name: &str) -> String {
-        format!("s3://{}/{}", self.name, self.path(name))
+        match self.mount {
+            Some(_) => format!("/{}", self.path(name)),
+            None => format!("s3://{}/{}", self.name, self.path(name)),
+        }
     }
 
     async fn limited<T>(&self, name: &str, work: impl Future<Output = object_store::Result<T>>) -> Result<T, Error> {
+        self.check_mounted().await?;
         let location = self.location(name);
         match tokio::time::timeout(self.timeout, work).await {
             Ok(Ok(value)) => Ok(value),
@@ -236,10 +266,13 @@ impl Bucket {
             let listing = || async {
                 let mut listed = self.store.list_with_offset(Some(&path), &start);
                 let mut found = Vec::new();
-                while let Some(meta) = listed.try_next().await?
-                    && meta.location < end
-                {
-                    found.push(meta);
+                while let Some(meta) = listed.try_next().await? {
+                    if meta.location < end {
+                        found.push(meta);
+                    } else if self.mount.is_none() {
+                        // Only S3 lists in order.
+                        break;
+                    }
                 }
                 Ok(found)
             };

@@ -5,6 +5,7 @@ use backup::ArchiveError;
 use component_base::manual::ManualPage;
 use jiff::Timestamp;
 
+use crate::DiskAddress;
 use crate::timeline_id::TimelineId;
 use crate::transport::TemporaryFault;
 use crate::versions::EmptiedFolder;
@@ -17,6 +18,13 @@ pub enum Error {
     Bucket { location: String, why: String },
     #[error("{location}: {why}; the bucket is busy or out of reach: try again")]
     Unavailable { location: String, why: String },
+    #[error(
+        "the disk of {path} is not mounted on this machine{}. Mount it, or to read it at another path, give that \
+         directory as the argument",
+        .0.server.as_ref().map(|server| format!("; it belongs to the server {server}")).unwrap_or_default(),
+        path = .0.directory.display()
+    )]
+    NotMounted(DiskAddress),
     #[error("this machine is a rehearsal, so it does not change {0}")]
     ReadOnly(String),
     #[error("{0} does not exist")]
@@ -99,7 +107,7 @@ impl Error {
 
     /// Whether the same request may succeed later. Such an error says nothing about the backups.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Self::Unavailable { .. } | Self::Timeout { .. })
+        matches!(self, Self::Unavailable { .. } | Self::Timeout { .. } | Self::NotMounted(_))
     }
 
     /// The message without the object's location, for a list that already has it.

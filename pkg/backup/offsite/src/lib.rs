@@ -1,4 +1,4 @@
-//! Backups in an S3 bucket: copies of snapshots, and an archive of the changes between them.
+//! Backups in an S3 bucket, or in a directory that stands in for one: copies of snapshots, and an archive of the changes between them.
 //!
 //! | Below the bucket's folder | Contents |
 //! |---|---|
@@ -23,6 +23,7 @@ mod bucket;
 pub mod check;
 mod checksum;
 mod collector;
+mod disk;
 mod error;
 pub mod history;
 mod keys;
@@ -48,6 +49,7 @@ mod volumes;
 
 pub use address::BucketAddress;
 pub use bucket::Bucket;
+pub use disk::DiskAddress;
 pub use error::Error;
 pub use keys::{AgeRecipient, RecoveryKey};
 pub use moved::MoveNote;

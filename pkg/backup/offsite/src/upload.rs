@@ -6,8 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backup::directory::{ListedSnapshot, time_of};
+use backup::disk::SnapshotDisk;
 use backup::{SnapshotHeader, SnapshotKeeper, StoreTimeline};
 use component_base::task::spawn_blocking;
+use tokio::sync::watch;
 
 use crate::keys::{self, AgeRecipient};
 use crate::objects::SnapshotDescription;
@@ -26,11 +28,34 @@ pub struct OffsiteTarget {
     pub(crate) signals: Arc<UploadSignals>,
     /// A client's request and the uploader may both try to upload the same snapshot.
     uploading: Arc<tokio::sync::Mutex<()>>,
+    /// Always true. It takes the place of the leadership on the only server that has the disk.
+    sole_writer: watch::Sender<bool>,
 }
 
 impl OffsiteTarget {
     pub fn new(bucket: Bucket, recipients: Arc<[AgeRecipient]>) -> Self {
-        Self { bucket: bucket.impatient(), recipients, signals: Arc::default(), uploading: Arc::default() }
+        Self {
+            bucket: bucket.impatient(),
+            recipients,
+            signals: Arc::default(),
+            uploading: Arc::default(),
+            sole_writer: watch::Sender::new(true),
+        }
+    }
+
+    /// The target as the server of this name uses it. `None` if it is a disk of another server.
+    pub fn on_server(mut self, name: &str, data_dir: &Path) -> Option<Self> {
+        let Some(mount) = &mut self.bucket.mount else { return Some(self) };
+        mount.own = Some(SnapshotDisk::new(&mount.address.directory, data_dir));
+        mount.address.other_server(name).is_none().then_some(self)
+    }
+
+    /// Whether this server archives the log and checks the backups. The leader does, unless only one server has the disk.
+    pub(crate) fn leadership(&self, keeper: &SnapshotKeeper) -> watch::Receiver<bool> {
+        match self.bucket.disk() {
+            Some(disk) if disk.server.is_some() => self.sole_writer.subscribe(),
+            _ => keeper.storage().leadership(),
+        }
     }
 
     /// Whether each of the present recovery keys opens a snapshot. `None` if its description does not say.
@@ -46,25 +71,34 @@ impl OffsiteTarget {
         if timeline.start.as_ref().is_some_and(|start| start.replaces.is_none()) {
             timeline = record_timeline(keeper, &self.bucket.survey().await?).await?;
         }
-        let (name, is_there) = self.name_for(snapshot).await?;
-        if !is_there {
-            let directory = keeper.directory().to_owned();
-            let local = snapshot.name.clone();
-            let recipients = self.recipients.clone();
-            let encrypted = spawn_blocking(move || encrypt(&directory, &local, &recipients)).await??;
-            let checksum = self.bucket.put_from(&format!("{name}.age"), tokio::fs::File::from_std(encrypted)).await?;
-            let mut header = snapshot.header.clone();
-            let late = snapshot.header.cluster != Some(timeline.cluster);
-            if !late {
-                header = SnapshotHeader { earlier: timeline.earlier, start: timeline.start, ..header };
-            }
-            let listed = ListedSnapshot { name: name.clone(), header, ..snapshot.clone() };
-            let keys = Some(self.recipients.iter().map(AgeRecipient::fingerprint).collect());
-            let text = serde_json::to_vec(&SnapshotDescription { listed, checksum: Some(checksum), late, keys });
-            self.bucket.put(&format!("{name}.json"), &text.map_err(io::Error::from)?).await?;
-            tracing::info!(location = self.bucket.location(&name), "uploaded a snapshot");
+        let late = snapshot.header.cluster != Some(timeline.cluster);
+        let mut listed = snapshot.clone();
+        if !late {
+            listed.header = SnapshotHeader { earlier: timeline.earlier, start: timeline.start, ..listed.header };
         }
+        let name = self.put_snapshot(keeper.directory(), listed, late).await?;
         keeper.end_upload(&snapshot.name).await?;
+        Ok(name)
+    }
+
+    /// Encrypts and uploads a snapshot of a directory, unless the bucket has it. Returns its name there. It is `late` if the
+    /// cluster has another ID by now.
+    pub async fn put_snapshot(&self, directory: &Path, snapshot: ListedSnapshot, late: bool) -> Result<String, Error> {
+        let (name, is_there) = self.name_for(&snapshot).await?;
+        if is_there {
+            return Ok(name);
+        }
+
+        let directory = directory.to_owned();
+        let local = snapshot.name.clone();
+        let recipients = self.recipients.clone();
+        let encrypted = spawn_blocking(move || encrypt(&directory, &local, &recipients)).await??;
+        let checksum = self.bucket.put_from(&format!("{name}.age"), tokio::fs::File::from_std(encrypted)).await?;
+        let listed = ListedSnapshot { name: name.clone(), ..snapshot };
+        let keys = Some(self.recipients.iter().map(AgeRecipient::fingerprint).collect());
+        let text = serde_json::to_vec(&SnapshotDescription { listed, checksum: Some(checksum), late, keys });
+        self.bucket.put(&format!("{name}.json"), &text.map_err(io::Error::from)?).await?;
+        tracing::info!(location = self.bucket.location(&name), "uploaded a snapshot");
         Ok(name)
     }
 

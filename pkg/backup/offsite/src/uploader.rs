@@ -81,7 +81,7 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
     /// Runs until it is dropped.
     pub async fn run(&self) {
         let mut saves = self.keeper.saves();
-        let mut leads = self.keeper.storage().leadership();
+        let mut leads = self.offsite.leadership(&self.keeper);
         let mut pacing = UploadPacing::default();
         let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {

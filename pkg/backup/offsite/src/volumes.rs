@@ -71,6 +71,10 @@ impl VolumeFolder {
         Self { bucket: self.bucket.impatient(), ..self }
     }
 
+    pub fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+
     pub async fn timelines(&self) -> Result<BackupTimelines, Error> {
         Ok(self.bucket.survey().await?.timelines)
     }

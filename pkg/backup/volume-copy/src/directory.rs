@@ -32,12 +32,7 @@ impl RepositoryFiles for DirectoryFiles {
 /// Answers a request for the repository in `directory`. A write is on the disk when it returns.
 pub fn directory_request(directory: &Path, request: &FileRequest) -> FileResult {
     let path = directory.join(request.path()?);
-    // The other files are small, and it takes them to free room.
-    if (request.kind, request.action) == (FileKind::Pack, FileAction::Write) {
-        let need = RoomNeed { bytes: request.contents.len() as u64, inodes: 1 };
-        measure(directory).check(need).map_err(|error| FileError::Failed(error.to_string()))?;
-    }
-
+    check_room(directory, request)?;
     let outcome = match request.action {
         FileAction::List => {
             let mut files = Vec::new();
@@ -56,6 +51,15 @@ pub fn directory_request(directory: &Path, request: &FileRequest) -> FileResult 
         io::ErrorKind::NotFound => FileError::NotFound(path.display().to_string()),
         _ => FileError::Failed(format!("{}: {error}", directory.display())),
     })
+}
+
+/// Refuses a pack that would take the reserve of the disk. The other files are small, and it takes them to free room.
+pub fn check_room(directory: &Path, request: &FileRequest) -> Result<(), FileError> {
+    if (request.kind, request.action) != (FileKind::Pack, FileAction::Write) {
+        return Ok(());
+    }
+    let need = RoomNeed { bytes: request.contents.len() as u64, inodes: 1 };
+    measure(directory).check(need).map_err(|error| FileError::Failed(error.to_string()))
 }
 
 fn list(directory: &Path, files: &mut Vec<(String, u64)>) -> io::Result<()> {

@@ -41,7 +41,7 @@ mod walk;
 pub mod worker;
 
 pub use backend::RepositoryFiles;
-pub use directory::{DirectoryFiles, directory_request};
+pub use directory::{DirectoryFiles, check_room, directory_request};
 pub use error::Error;
 pub use exclusive::ExclusiveRepository;
 pub use lock::{LockMode, RepositoryLock};

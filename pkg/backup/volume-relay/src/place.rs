@@ -12,14 +12,16 @@ use tokio::runtime::Handle;
 use volume_api::files::{FileAction, FileError, FileReply, FileRequest, FileResult, RepositoryName, is_id};
 use volume_api::keys::{self, Password};
 use volume_api::room::{BACKUPS_FULL, NO_SPACE};
-use volume_copy::{RepositoryFiles, VolumeRepository, directory_request};
+use volume_copy::{RepositoryFiles, VolumeRepository, check_room, directory_request};
 
 /// Parts of the errors with which disks and S3 servers say that they are full, in lower case and without spaces.
 const FULL: [&str; 5] = ["nospaceleft", "quotaexceeded", "storagefull", "insufficientstorage", "storagecap"];
 
 #[derive(Clone)]
 pub enum BackupPlace {
+    /// The place of `coracle backup setup`, in S3 or on a disk. The recovery key opens it.
     Bucket(VolumeFolder),
+    /// Without a setup, the backups lie beside a server's own snapshots, and only those open them.
     Directory(PathBuf),
 }
 
@@ -105,6 +107,13 @@ impl BackupPlace {
             match self {
                 Self::Bucket(folder) => {
                     let path = format!("{repository}/{}", request.path()?);
+                    if let Some(disk) = folder.bucket().disk() {
+                        // A mount point would have the room of the system disk.
+                        folder.bucket().check_mounted().await.map_err(from_bucket)?;
+                        let (directory, request) = (disk.directory.clone(), request.clone());
+                        let checking = spawn_blocking(move || check_room(&directory, &request));
+                        checking.await.map_err(|error| self.failed(&error))?.map_err(from_directory)?;
+                    }
                     bucket_request(folder, &path, request).await.map_err(from_bucket)
                 }
                 Self::Directory(directory) => {

@@ -6,6 +6,7 @@ mod directory;
 mod key_file;
 mod list;
 mod now;
+mod plain;
 mod setup;
 
 use anyhow::bail;
@@ -19,10 +20,7 @@ pub fn run(arguments: BackupArguments) -> LocalBoxFuture<'static, anyhow::Result
     Box::pin(async move {
         let server = ServerSnapshots(arguments.places);
         match arguments.command {
-            BackupCommand::Setup(options) => match directory::named_by(&options) {
-                Some(directory) => directory::set_up(&server.admin(), &options, &directory).await,
-                None => setup::run(&server.admin(), &options).await,
-            },
+            BackupCommand::Setup(options) => setup::run(&server.admin(), &options).await,
             BackupCommand::Now(mut options) => {
                 for claim in &mut options.claims {
                     *claim = claim.trim_start_matches("pvc/").to_owned();

@@ -9,6 +9,7 @@ use admin_api::servers::ServerList;
 use admin_api::store::{StoreMember, StoreReport};
 use anyhow::{Context as _, anyhow, ensure};
 use apimachinery::text::read_settings;
+use backup::disk::{SnapshotDisk, has_backups};
 use backup_coverage::{BucketEndpoint, InnerBucket};
 use component_base::programs::shell_word;
 use config::backups::{BackupNowOptions, SetupOptions};
@@ -19,10 +20,11 @@ use config::offsite::BucketOptions;
 use config::recovery_file::{self, AUTHORITY, RecoveryFile, RecoverySettings, SECRETS_KEYS, bucket_url};
 use jiff::Timestamp;
 use join::protocol::ClusterInfoResponse;
-use offsite::MoveNote;
+use offsite::{MoveNote, OffsiteTarget};
 
 use super::key_file::KeyFile;
-use super::now;
+use super::plain::{self, PlainDirectory};
+use super::{directory, now};
 use crate::local_server::LocalServer;
 use crate::local_service::LocalService;
 use crate::output::printable;
@@ -42,9 +44,10 @@ const HINTS: [(&[&str], &str); 6] = [
 ];
 
 pub async fn run(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<()> {
-    let SetupPlan { mut file, present, wanted, earlier, inner_bucket } =
+    let SetupPlan { mut file, present, wanted, earlier, inner_bucket, disk, plain } =
         plan(admin, options).await.context("nothing was changed")?;
     file.save_key().context("nothing was changed")?;
+    disk.as_ref().map(SnapshotDisk::mark).transpose()?;
 
     let again = "the setup is not complete, and the same command goes on from here";
     let change = bucket_choice::change(&present, &wanted, &file.recipient(&present));
@@ -56,16 +59,27 @@ pub async fn run(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result
     }
     file.save_settings(wanted).context(again)?;
     warn_of_changes(&file, &present);
+    if let Some(plain) = &plain {
+        plain.leave(admin).await.context(again)?;
+    }
 
     // A repeated setup must not push older backups out.
     let is_first = bucket_url(&present) != bucket_url(&file.contents.settings);
     let taken = now::run(admin, &BackupNowOptions { expire: is_first, ..Default::default() }).await.context(again)?;
     let uploaded = taken.uploaded.context("the server does not use the bucket; `coracle status` says why")?;
     check_file_opens(&file.contents, &uploaded).await.context(again)?;
+    let target = disk.as_ref().map(SnapshotDisk::directory);
+    if let Some(directory) = target {
+        encrypt_earlier(admin, &file.contents, directory).await.context(again)?;
+    }
 
     let name = shell_word(&options.recovery_key.to_string_lossy());
     println!("\nBackups are on. The recovery file is {}.", file.path.display());
-    let needs = if inner_bucket.is_some() { "and the bucket" } else { "and nothing else" };
+    let needs = match (&disk, &inner_bucket) {
+        (Some(_), _) => "and the disk",
+        (None, Some(_)) => "and the bucket",
+        (None, None) => "and nothing else",
+    };
     println!("Keep a copy away from the cluster, and keep it secret: a recovery needs this file {needs}.");
     println!("  To test the backups:         coracle backup test {name}");
     println!("  Before a risky upgrade:      coracle backup now");
@@ -73,7 +87,22 @@ pub async fn run(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result
     if let Some(inner_bucket) = inner_bucket {
         eprintln!("warning: {}. {}", printable(&inner_bucket.to_string()), InnerBucket::REMEDY);
     }
+    if let Some(disk) = disk.as_ref().filter(|disk| disk.is_on_system_disk()) {
+        let shown = disk.directory().display();
+        eprintln!(
+            "warning: {shown} is on the system disk, so these backups end with the machine. Is its disk mounted?"
+        );
+    }
+    let left = plain.as_ref().map(|plain| plain.directory.as_path()).filter(|left| Some(*left) != target);
+    target.into_iter().chain(left).try_for_each(plain::warn_of_rest)?;
     taken.volumes
+}
+
+async fn encrypt_earlier(admin: &AdminOptions, file: &RecoveryFile, directory: &Path) -> anyhow::Result<()> {
+    let bucket = require_bucket(&BucketOptions::of(&file.settings)?)?;
+    let in_use = bucket_choice::recipients(&present_settings(admin, None).await?);
+    let target = OffsiteTarget::new(bucket, in_use.iter().map(|key| key.parse()).collect::<Result<_, _>>()?);
+    plain::encrypt_all(directory, &target, &file.key, &own_clusters(admin).await?).await
 }
 
 struct SetupPlan {
@@ -85,6 +114,9 @@ struct SetupPlan {
     /// The bucket that the backups leave.
     earlier: Option<RecoverySettings>,
     inner_bucket: Option<InnerBucket>,
+    /// The directory that takes the place of a bucket.
+    disk: Option<SnapshotDisk>,
+    plain: Option<PlainDirectory>,
 }
 
 async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<SetupPlan> {
@@ -103,8 +135,19 @@ async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<Se
         }
     }
     let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
-    let mut wanted = bucket_choice::choose(options, &known, &variable)?;
+    let address = directory::choose(options, &present, server.as_ref())?;
+    let mut wanted = match &address {
+        Some(address) => bucket_choice::of_disk(address),
+        None => bucket_choice::choose(options, &known, &variable)?,
+    };
     file.check_owner(&present, &wanted)?;
+
+    let target = address.as_ref().map(|address| address.directory.as_path());
+    let disk = target.zip(server.as_ref()).map(|(directory, server)| SnapshotDisk::new(directory, &server.data_dir));
+    let plain = match &server {
+        Some(server) => PlainDirectory::find(admin, server, target).await?,
+        None => None,
+    };
 
     // After an interrupted setup, only the file still names the earlier bucket.
     let is_left =
@@ -121,6 +164,15 @@ async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<Se
         pki::SecretKey::read_file(&path)?;
         wanted.insert(SECRETS_KEYS.to_owned(), read_text(&path)?);
     }
+    if let Some(disk) = &disk {
+        directory::check(disk, &file.path, &own_clusters(admin).await?)?;
+        // Disks take turns, so a directory in use may have become that of another cluster.
+        if has_backups(disk.directory()) {
+            try_bucket(admin, &wanted, false).await?;
+        }
+        BucketOptions::of(&wanted)?.open()?;
+        return Ok(SetupPlan { file, present, wanted, earlier, inner_bucket: None, disk: Some(disk.clone()), plain });
+    }
     ask_for_keys(&mut wanted)?;
 
     let url = bucket_url(&wanted).unwrap_or_default();
@@ -134,7 +186,7 @@ async fn plan(admin: &AdminOptions, options: &SetupOptions) -> anyhow::Result<Se
         _ => tried?,
     }
     println!("The bucket {url} takes backups.");
-    Ok(SetupPlan { file, present, wanted, earlier, inner_bucket: inner_bucket? })
+    Ok(SetupPlan { file, present, wanted, earlier, inner_bucket: inner_bucket?, disk, plain })
 }
 
 async fn locate(
@@ -240,7 +292,7 @@ async fn try_bucket(admin: &AdminOptions, settings: &RecoverySettings, is_in_use
 }
 
 /// The ID of the cluster, and those that it had before its restores.
-pub(super) async fn own_clusters(admin: &AdminOptions) -> anyhow::Result<Vec<u64>> {
+async fn own_clusters(admin: &AdminOptions) -> anyhow::Result<Vec<u64>> {
     let timeline = admin::get::<ClusterInfoResponse>(admin, CONFIG_PATH).await?.timeline;
     Ok(timeline.cluster.into_iter().chain(timeline.earlier).collect())
 }

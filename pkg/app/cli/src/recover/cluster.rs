@@ -218,7 +218,7 @@ async fn missing_settings(
     }
 
     if let Some(bucket) = &request.context.bucket {
-        let mut of_bucket = request.options.source.bucket.as_settings();
+        let mut of_bucket = request.options.source.bucket.as_settings(&server.setting("node-name"));
         let is_recorded = |(key, text): &(&str, String)| {
             RULES.are_equal(key, recorded.get(*key), Some(&SettingValue::new(vec![text.clone()])))
                 && !server.is_given(key)

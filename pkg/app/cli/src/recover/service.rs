@@ -45,7 +45,9 @@ pub fn snapshot_directory_of(options: &RecoverOptions) -> anyhow::Result<PathBuf
     let directory = std::path::absolute(snapshot_directory(data_dir, chosen.as_deref())).context("--snapshot-dir")?;
 
     // The plan would take the missing backups for none at all.
-    if !options.source.bucket.etcd_s3 && file.is_none() {
+    if let Some(disk) = options.source.bucket.disk() {
+        SnapshotDisk::new(&disk.directory, data_dir).check()?;
+    } else if !options.source.bucket.etcd_s3 && file.is_none() {
         SnapshotDisk::new(&directory, data_dir).check()?;
     }
     Ok(directory)

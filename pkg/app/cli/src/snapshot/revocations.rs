@@ -26,14 +26,16 @@ pub async fn keep(found: &mut SnapshotSource, options: &SourceOptions) {
 }
 
 async fn read_newest(found: &SnapshotSource, options: &SourceOptions) -> anyhow::Result<Option<Archive>> {
-    if found.path.is_file() {
-        let file = std::path::absolute(&found.path)?;
-        let directory = file.parent().unwrap_or(Path::new("/"));
+    let found_in = std::path::absolute(&found.path)?;
+    // A snapshot on the disk of the backups is a file too, and its neighbours are encrypted.
+    let is_on_disk = options.bucket.disk().is_some_and(|disk| found_in.starts_with(disk.directory));
+    if found.path.is_file() && !is_on_disk {
+        let directory = found_in.parent().unwrap_or(Path::new("/"));
         let name = newest_name(found, backup::directory::list(directory)?);
         return Ok(name.map(|name| restore::open(&directory.join(name))).transpose()?);
     }
 
-    if found.path.starts_with("s3://")
+    if (is_on_disk || found.path.starts_with("s3://"))
         && let Some(bucket) = open_bucket(&options.bucket)?
         && let Some(name) = newest_name(found, bucket.snapshots().await?)
     {

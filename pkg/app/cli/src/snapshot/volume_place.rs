@@ -7,6 +7,7 @@ use admin_api::snapshots::SnapshotList;
 use client::{Client, raw};
 use cluster_settings::SettingsReport;
 use config::offsite::BucketOptions;
+use offsite::DiskAddress;
 use volume_relay::BackupPlace;
 
 use super::source::open_bucket;
@@ -23,6 +24,10 @@ pub async fn elsewhere(client: &Client, place: &BackupPlace, data_dir: &Path) ->
 
     let settings: SettingsReport = raw::get_object(client, SETTINGS_PATH).await.ok()??;
     if settings.value_of("etcd-s3") == Some("true") {
+        if let Some(disk) = settings.value_of("etcd-s3-endpoint").and_then(DiskAddress::parse) {
+            let server = disk.server.as_deref().unwrap_or("each server");
+            return Some(format!("the backups are in {} on {server}; {ADVICE}", disk.directory.display()));
+        }
         let bucket = settings.value_of("etcd-s3-bucket")?;
         return Some(format!(
             "the backups are in the bucket {bucket}, whose keys this machine lacks; {ADVICE}, or give `coracle backup ls` the recovery file"

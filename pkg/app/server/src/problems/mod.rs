@@ -1,6 +1,7 @@
 //! The problems that only the servers can find. Each server looks when it is asked, so nothing runs in between.
 
 mod api_services;
+pub mod backup_disk;
 mod findings;
 mod ingress_certificates;
 mod ingresses;
@@ -24,7 +25,7 @@ use tokio::net::TcpStream;
 
 use self::findings::{AskedServer, ServerFindings};
 use self::virtual_address::FailedPorts;
-use crate::backup_address::{self, BucketLocator};
+use crate::backup_address::BucketLocator;
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
 use crate::peer_topic::{self, PeerTopic};
@@ -65,7 +66,7 @@ impl ServerProblems {
         let (of_components, of_audit, of_disk, ()) = tokio::join!(
             self.lasting_problems(),
             self.audit_problem(),
-            backup_address::disk_problem(&self.context),
+            backup_disk::problems(&self.context),
             ingresses::add_own(&self.context, self.storage.is_alone(), &mut findings)
         );
         findings.problems.extend(of_audit.into_iter().chain(of_disk).chain(of_components));
@@ -172,6 +173,7 @@ impl ServerProblems {
 
         let mut problems = findings::judge(&servers, &self.context.node_name);
         problems.extend(crate::store_report::almost_full(&self.storage));
+        problems.extend(backup_disk::abandoned(&self.context.current_options(), servers.iter().map(|it| &*it.name)));
         if let Some(address) = self.context.current_options().virtual_addresses.vip {
             let api_port = self.context.options.api.https_listen_port;
             problems.extend(virtual_address::judge(address, api_port, &servers, &problems));

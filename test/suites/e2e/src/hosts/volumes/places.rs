@@ -29,17 +29,20 @@ pub fn disk_recovers_a_blank_machine() -> anyhow::Result<()> {
 
         step("set up backups on the disk", || {
             plug_in(server)?;
-            says(server, &format!("backup setup {DIRECTORY}"), &["shop/early: backed up", "Backups are on"])?;
+            let beside = format!("backup setup {DIRECTORY} --recovery-key={MOUNT_POINT}/recovery.key");
+            refused(server, &beside, &["would lie with the backups"])?;
+            says(server, &setup_of_disk(), &["shop/early: backed up", "Backups are on"])?;
             eventually(|| server.coracle("status --strict"))
         })?;
         step("a missing disk is named, and not replaced", || lose_disk(server))?;
         step("an application that is younger than the last snapshot gets a backup", || {
             deploy(server, "late")?;
-            server.coracle("volume backup -n shop late")?;
-            says(server, &format!("backup test {DIRECTORY}"), &["The backup of shop/late"])
+            server.coracle("backup now -n shop late")?;
+            says(server, &format!("backup test {FILE}"), &["The backup of shop/late"])
         })?;
 
         plug_in(blank)?;
+        blank.write("etc/recovery.key", &server.run(&format!("cat {FILE}"))?)?;
         shell(&format!("cp -aT {} {}", server.path(DISK).display(), blank.path(DISK).display()))?;
         hosts[0].switch_off()?;
         step("the disk recovers a blank machine", || recover(&hosts[1]))
@@ -55,10 +58,26 @@ pub fn disk_works_on_any_server() -> anyhow::Result<()> {
         hosts[0].coracle("backup now")?;
 
         plug_in(&hosts[1])?;
-        says(&hosts[1], &format!("backup setup {DIRECTORY}"), &["shop/wiki: backed up"])?;
-        says(&hosts[1], &format!("backup test {DIRECTORY}"), &["The backup of shop/wiki"])?;
-        hosts.iter().try_for_each(|server| eventually(|| server.coracle("status --strict")).map(drop))
+        says(&hosts[1], &setup_of_disk(), &["shop/wiki: backed up"])?;
+        says(&hosts[1], &format!("backup test {FILE}"), &["The backup of shop/wiki"])?;
+        refused(&hosts[0], "backup ls", &["belongs to the server server-2"])?;
+
+        step("the server with the disk archives the log, whichever leads", || {
+            hosts[0].coracle("settings set log-archive=true log-archive-interval=1s")?;
+            hosts[0].kubectl()?.run("-n shop create configmap only-in-log")?;
+            let export = format!("snapshot export --to latest -n shop --recovery-key={FILE}");
+            eventually(|| says(&hosts[1], &export, &["only-in-log"]))
+        })?;
+        for server in hosts.iter() {
+            eventually(|| server.coracle("status --strict"))?;
+        }
+        ensure!(!hosts[0].path(DIRECTORY).exists(), "a server without the disk has created its directory");
+        Ok(())
     })
+}
+
+fn setup_of_disk() -> String {
+    format!("backup setup {DIRECTORY} --recovery-key={FILE}")
 }
 
 /// Runs an application of this name with a PVC of this name, and writes the file `saved`.
@@ -78,7 +97,7 @@ fn plug_in(host: &Host) -> anyhow::Result<()> {
 
 fn lose_disk(server: &Host) -> anyhow::Result<()> {
     server.run(&format!("umount {MOUNT_POINT}"))?;
-    for command in ["status", "backup now", "recover -n shop --yes", &format!("backup setup {DIRECTORY}")] {
+    for command in ["status", "backup now", "recover -n shop --yes", &setup_of_disk()] {
         refused(server, command, &["is not mounted"])?;
     }
     ensure!(!server.path(DIRECTORY).exists(), "the directory is on the system disk now");
@@ -90,12 +109,17 @@ fn lose_disk(server: &Host) -> anyhow::Result<()> {
 
 fn recover(blank: &Host) -> anyhow::Result<()> {
     blank.write("etc/config.yaml", &EVICTION.trim_start_matches('-').replacen('=', ": ", 1))?;
-    says(blank, &format!("recover {DIRECTORY} --yes"), &["90-recovered.yaml gets snapshot-dir", "is complete."])?;
+    // This machine has the disk at another path.
+    let directory = format!("{DISK}/coracle");
+    blank.run(&format!("umount {MOUNT_POINT}"))?;
+    refused(blank, &format!("recover {FILE} --yes"), &["is not mounted"])?;
+    refused(blank, &format!("recover {directory} --yes"), &["give their recovery file"])?;
+    says(blank, &format!("recover {directory} --recovery-key={FILE} --yes"), &["is complete."])?;
     for name in ["early", "late"] {
         blank.kubectl()?.run(&format!("-n shop exec deployment/{name} -- ls /data/saved"))?;
     }
 
-    says(blank, "backup now", &[&format!("are in {DIRECTORY} on blank")])?;
+    says(blank, "backup now", &[&format!("are in {directory}/")])?;
     eventually(|| blank.coracle("status --strict")).map(drop)
 }
 

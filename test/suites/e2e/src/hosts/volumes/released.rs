@@ -9,17 +9,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::backups::in_directory;
+use super::coverage::says;
 use super::recover_output::RecoverOutput;
 use super::recovery::Administrator;
-use super::{lean_host, row_in, text};
+use super::{lean_host, refused, row_in, text};
 use crate::helm::Helm;
-use crate::host::shell;
+use crate::host::{EVICTION, shell};
 use crate::hosts::scenarios::explained;
 use crate::hosts::secrets::unpack_release;
 use crate::hosts::together::step;
 use crate::hosts::{GATEWAY, Host};
 use crate::kubectl::eventually;
 
+const DIRECTORY: &str = "/run/usb/coracle";
+const PLAIN_SNAPSHOT: &str = "on-demand-h1-1799499843";
 const SETTINGS: [[&str; 2]; 4] =
     [["etcd-s3-folder", "fixture"], ["log-archive", "true"], ["snapshot-retention", "9"], ["volume-backups", "true"]];
 
@@ -46,7 +49,39 @@ pub fn recovered() -> anyhow::Result<()> {
 }
 
 pub fn last_bucket_recovered() -> anyhow::Result<()> {
-    explained(vec![lean_host("wiki", 1)?], |hosts| undo_bad_upgrade(&hosts[0], "bucket-fb6f2741.tar.zst"))
+    explained(vec![lean_host("wiki", 1)?, lean_host("h2", 2)?], |hosts| {
+        step("the bucket recovers a blank machine", || undo_bad_upgrade(&hosts[0], "bucket-fb6f2741.tar.zst"))?;
+        step("the directory recovers a blank machine", || recover_plain_directory(&hosts[1]))?;
+        step("a setup encrypts the directory", || encrypt_directory(&hosts[1]))
+    })
+}
+
+fn recover_plain_directory(blank: &Host) -> anyhow::Result<()> {
+    unpack_release(blank, "directory-fb6f2741.tar.zst")?;
+    blank.write("etc/config.yaml", &EVICTION.trim_start_matches('-').replacen('=', ": ", 1))?;
+    blank.run("mkdir -p /run/usb")?;
+    blank.run("mount -t tmpfs disk /run/usb")?;
+    shell(&format!("cp -a {} {}", blank.dir.join("coracle").display(), blank.path(DIRECTORY).display()))?;
+
+    says(blank, &format!("backup ls {DIRECTORY}"), &[PLAIN_SNAPSHOT])?;
+    says(blank, &format!("backup test {DIRECTORY} {PLAIN_SNAPSHOT}"), &["The backup of default/data"])?;
+    says(blank, &format!("recover {DIRECTORY} --yes"), &["is complete."])?;
+    check_pod(blank, &fs::read_to_string(blank.dir.join("volume.sha256"))?)
+}
+
+/// The server goes on with plain snapshots there, as one does that has been upgraded.
+fn encrypt_directory(server: &Host) -> anyhow::Result<()> {
+    const KEY: &str = "--recovery-key=/etc/coracle/recovery.key";
+    server.coracle("backup now")?;
+    refused(server, "status", &["are not encrypted", &format!("`coracle backup setup {DIRECTORY}`")])?;
+
+    says(server, &format!("backup setup {DIRECTORY} {KEY}"), &["are encrypted now", "Backups are on"])?;
+    server.coracle("backup now")?;
+    let plain = server.run(&format!("find {DIRECTORY} -maxdepth 1 -type f -size +0 ! -name *.age ! -name *.json"))?;
+    ensure!(plain.is_empty(), "these files are not encrypted: {plain}");
+    says(server, &format!("backup test {DIRECTORY} {KEY}"), &["The backup of default/data"])?;
+    says(server, &format!("backup test {DIRECTORY} {PLAIN_SNAPSHOT} {KEY}"), &["The backup of default/data"])?;
+    eventually(|| server.coracle("status")).map(drop)
 }
 
 /// The machines have other addresses than they had, and an empty containerd.
