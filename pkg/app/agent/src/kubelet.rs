@@ -102,10 +102,13 @@ pub fn start(
         let capacity = MachineInfo::read(&config.root_dir)?.memory;
         config.reservations.kube.resources.memory = crate::server_memory::reserved_bytes(&node.data_dir, capacity);
     }
+    config.node_labels.insert(network_policy::ENFORCED_LABEL.to_owned(), to.policies.is_some().to_string());
     if !node.has_other_plugin() {
         let recorder = client::Recorder::new(to.client.clone(), "coracle-cni", &node.name, shutdown);
-        config.pod_network = Some(Arc::new(PodGate { policies: to.policies, recorder, cni: to.cni }));
+        let families = node.network.cluster_cidr.families().collect();
+        config.pod_network = Some(Arc::new(PodGate { policies: to.policies, recorder, cni: to.cni, families }));
     }
+    config.is_confined = node.is_confined.subscribe();
     config.client = Some(to.client);
     config.node_ips = node.ips.iter().copied().collect();
     config.cluster_dns = vec![*node.network.dns_addresses().primary()];

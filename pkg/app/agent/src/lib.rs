@@ -81,6 +81,7 @@ pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<
             redirection.complete(data_dir)?;
         }
         let info = &joined.info;
+        anyhow::ensure!(!info.is_confined, "the cluster is a rehearsal, which takes agents only after it is opened");
         node.network.adopt(info);
         migrations::initialize(data_dir)?;
         passed.record();
@@ -227,6 +228,7 @@ fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
         is_backend_fixed: options.node.flannel_backend.is_some(),
         pod_transport: Default::default(),
         routed_networks: watch::Sender::default(),
+        is_confined: watch::Sender::default(),
         kubelet_inlet: ::kubelet::KubeletInlet::default(),
         api_endpoints: watch::Sender::default(),
         dns_pod: Default::default(),

@@ -83,6 +83,8 @@ pub fn start_pods(
     let firewall = host_firewall(node, services, pods, closed_ports);
     let pod_network = PodNetwork {
         routed_networks: node.routed_networks.subscribe(),
+        is_confined: node.is_confined.subscribe(),
+        own_ports: firewall.own_ports.iter().copied().collect(),
         has_firewall_table: firewall.has_begun.subscribe(),
         node_name: node.name.clone(),
         bin_dir: cni.bin.clone(),
@@ -157,8 +159,11 @@ struct PodNetwork {
     own_mtu: Option<u32>,
     uplink: overlay::Uplink,
     routed_networks: watch::Receiver<Vec<IpNet>>,
+    is_confined: watch::Receiver<bool>,
+    /// The ports of this process that pods may use.
+    own_ports: Vec<Port>,
     has_firewall_table: watch::Receiver<bool>,
-    /// Receives the settings whenever the node has set up other ranges.
+    /// Receives the settings whenever the node has set up other ranges, or the confinement changes.
     configured: watch::Sender<Option<cni::NodeNetworkOptions>>,
 }
 
@@ -193,12 +198,11 @@ impl PodNetwork {
         let mut forwarding = netlink::ForwardingWatch::open()?;
         let mut transports = self.transport.clone();
         let mut routed_networks = self.routed_networks.clone();
+        let mut is_confined = self.is_confined.clone();
         let mut options = self.options(cidrs).await;
         configure(&options, &mut rules).await?;
         tracing::info!(pod_cidr = %cidrs, "configured the bridge and the CNI plugin for pods");
-        if self.configured.borrow().as_ref().map(|known| known.pod_cidrs) != Some(cidrs) {
-            self.configured.send_replace(Some(options.clone()));
-        }
+        self.announce(&options);
         self.save_cidrs(cidrs).await?;
         let mut due = Instant::now() + until_beat(HOST_INTERVAL);
         let mut have_links_changed = false;
@@ -218,6 +222,11 @@ impl PodNetwork {
                     options.entrances = self.entrances();
                     run_blocking(cni::repair_bridge, &options).await?;
                 }
+                Ok(()) = is_confined.changed() => {
+                    options.confinement = self.confinement();
+                    run_blocking(cni::repair_bridge, &options).await?;
+                    self.announce(&options);
+                }
                 () = forwarding.changed() => due = due.min(Instant::now() + SETTLE),
                 () = tokio::time::sleep_until(due.into()) => {
                     if std::mem::take(&mut have_links_changed) {
@@ -234,6 +243,15 @@ impl PodNetwork {
                     due = Instant::now() + until_beat(HOST_INTERVAL);
                 }
             }
+        }
+    }
+
+    fn announce(&self, options: &cni::NodeNetworkOptions) {
+        let is_same = |known: &cni::NodeNetworkOptions| {
+            known.pod_cidrs == options.pod_cidrs && known.confinement == options.confinement
+        };
+        if !self.configured.borrow().as_ref().is_some_and(is_same) {
+            self.configured.send_replace(Some(options.clone()));
         }
     }
 
@@ -265,7 +283,12 @@ impl PodNetwork {
             bridge: BRIDGE.into(),
             mtu,
             entrances: self.entrances(),
+            confinement: self.confinement(),
         }
+    }
+
+    fn confinement(&self) -> Option<cni::Confinement> {
+        self.is_confined.borrow().then(|| cni::Confinement { own_ports: self.own_ports.clone() })
     }
 
     fn entrances(&self) -> Entrances {

@@ -35,6 +35,8 @@ pub struct LocalNode {
     pub pod_transport: tokio::sync::watch::Sender<overlay::Transport>,
     /// The networks that may reach pods and cluster IPs. An agent adds the cluster's to those of `options`.
     pub routed_networks: tokio::sync::watch::Sender<Vec<ipnet::IpNet>>,
+    /// Whether its pods must reach nothing outside the cluster, as in a rehearsal that nobody has opened.
+    pub is_confined: tokio::sync::watch::Sender<bool>,
     /// The pods of DNS and the gateway, under another network plugin.
     pub dns_pod: tokio::sync::watch::Sender<built_in_pods::LocalPod>,
     pub gateway_pod: tokio::sync::watch::Sender<built_in_pods::LocalPod>,

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use client::{EventType, Recorder};
 use cni::trial::{KernelFeature, try_all};
 use component_base::task::spawn_blocking;
+use families::Family;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet::BANDWIDTH;
@@ -19,6 +20,7 @@ pub struct PodGate {
     pub policies: Option<network_policy::LocalPodAddresses>,
     pub recorder: Recorder,
     pub cni: CniDirectories,
+    pub families: Vec<Family>,
 }
 
 impl PodGate {
@@ -55,6 +57,12 @@ impl PodNetwork for PodGate {
 
     fn connects_unknown_pods(&self) -> bool {
         !cni::has_other_plugins(&self.cni.conf, &self.cni.bin)
+    }
+
+    /// Another plugin, such as Multus, may give a pod an interface that leads past the node.
+    fn confines_pods(&self) -> bool {
+        !cni::has_other_plugins(&self.cni.conf, &self.cni.bin)
+            && self.families.iter().copied().all(cni::Confinement::is_in_force)
     }
 
     fn leave(&self, uid: &str) {

@@ -197,6 +197,7 @@ pub fn start_dns(
         upstream_fault,
         stand_in_fault,
         is_replaced,
+        is_confined: node.is_confined.subscribe(),
         addresses: node.network.dns_addresses().iter().copied().collect(),
         domain: node.network.cluster_domain.clone(),
         resolv_conf: node.options.resolv_conf.clone().unwrap_or_else(|| component_base::resolv_conf::OF_MACHINE.into()),

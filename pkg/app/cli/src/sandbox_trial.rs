@@ -89,6 +89,7 @@ fn try_with(options: &ContainerdOptions, scratch: &Path) -> anyhow::Result<()> {
         bridge: cni::BRIDGE.to_owned(),
         mtu: None,
         entrances: Default::default(),
+        confinement: None,
     })?;
 
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {

@@ -42,7 +42,7 @@ pub struct JoinApi {
     keys: KeysApi,
     members: Members,
     registry: Arc<Registry>,
-    /// Except for the time and the CAs.
+    /// Except for the time, the CAs and the confinement.
     cluster: ClusterInfo,
     context: Arc<ServerContext>,
     node_name: String,
@@ -70,6 +70,7 @@ impl JoinApi {
             disabled: options.disable_on_agents.clone(),
             embedded_registry: options.node.images.embedded_registry,
             routed_networks: options.node.routed_networks.clone(),
+            is_confined: false,
             client_ca: String::new(),
             server_ca: String::new(),
             admin_epoch: String::new(),
@@ -150,6 +151,7 @@ impl ClusterAdminApi for JoinApi {
             client_ca: pki.roots(pki::CaRole::Client).to_pem(),
             server_ca: pki.roots(pki::CaRole::Server).to_pem(),
             admin_epoch: pki.keys().admin_epoch().to_owned(),
+            is_confined: self.is_rehearsal && backup::rehearsal::is_confined(&self.context.options.common.data_dir),
             time: SystemClock.wall().as_secs(),
             ..self.cluster.clone()
         };

@@ -17,6 +17,7 @@ mod backup_leader;
 mod backups;
 mod clients;
 mod cluster_summary;
+mod confinement;
 mod conflicting_cluster;
 mod context;
 mod daemon_sets;
@@ -226,6 +227,9 @@ async fn open_parts(
 ) -> anyhow::Result<OpenedParts> {
     if options.is_rehearsal {
         tracing::warn!("this is a rehearsal: it makes no backups, has no virtual IPs, and admits no other server");
+    }
+    if backup::rehearsal::is_confined(&options.common.data_dir) {
+        tracing::warn!("{}", backup::rehearsal::describe_confinement(&options.common.data_dir));
     }
     let authentication = AuthenticationSetup::read(&options.authentication, &context::account_issuers(options))?;
     let authentication = authentication.with_webhook(&options.authentication).await?;

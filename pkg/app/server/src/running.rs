@@ -22,8 +22,9 @@ use crate::settings::SettingsFollower;
 use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
 use crate::{
-    addons, backup_leader, backups, clients, conflicting_cluster, daemon_sets, dns_service, elected_loops, ingress,
-    keys, kubelet_checks, kubelet_routes, local_node, monitoring, moves, readiness, remove_deleted_servers, rivals,
+    addons, backup_leader, backups, clients, confinement, conflicting_cluster, daemon_sets, dns_service, elected_loops,
+    ingress, keys, kubelet_checks, kubelet_routes, local_node, monitoring, moves, readiness, remove_deleted_servers,
+    rivals,
 };
 
 /// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
@@ -182,6 +183,9 @@ impl RunningServer<'_> {
             client::ServerList::new(&crate::kubeconfig::local_address(&self.context.options).to_string(), None);
         agent::local_api::start(self.node.options.lb_server_port, own_api, &self.stages.api);
         local_node::start_metadata(self.node, self.admin.clone(), shutdown);
+        if self.context.options.is_rehearsal {
+            confinement::start(self.node, shutdown);
+        }
         let clients = clients::of_node(self.server, &self.node.name);
         let addresses = self.context.node_ips.subscribe();
         components::start(checked, self.node, addresses, clients, local_node::kubelet_tls(self.context), shutdown)

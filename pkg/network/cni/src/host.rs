@@ -17,7 +17,7 @@ use crate::ipam::Ipam;
 use crate::mtu::{PodPort, resize_pods};
 use crate::perimeter::{self, Entrances};
 use crate::pool::AddressPool;
-use crate::{Error, between_pods, bridge, flows, hostports, plugin, probe, ruleset, sysctl};
+use crate::{Confinement, Error, between_pods, bridge, flows, hostports, plugin, probe, ruleset, sysctl};
 
 /// The name of our configuration file in the runtime's directory.
 pub const CONFLIST: &str = "10-coracle.conflist";
@@ -44,6 +44,8 @@ pub struct NodeNetworkOptions {
     /// The MTU of pods: that of the link to other nodes, minus the overhead of an overlay.
     pub mtu: Option<u32>,
     pub entrances: Entrances,
+    /// `None` leaves the pods their way out.
+    pub confinement: Option<Confinement>,
 }
 
 /// Sets up the node's network. The runtime's configuration is written last, because it makes the runtime report the
@@ -104,7 +106,7 @@ pub fn set_sysctls(options: &NodeNetworkOptions) -> Result<(), Error> {
 
 /// The ranges are closed before the machine begins to forward packets.
 fn set_up_network(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), Error> {
-    perimeter::apply(&options.bridge, &options.cluster_cidr, options.service_cidr.as_ref(), &options.entrances)?;
+    perimeter::apply(options)?;
     let bridge = set_up_bridge(options, pool)?;
     perimeter::divert_unmarked(&options.pod_cidrs, bridge.index)
 }
@@ -346,6 +348,7 @@ mod tests {
             bridge: "cni0".into(),
             mtu: Some(1400),
             entrances: Entrances::default(),
+            confinement: None,
         };
         let istio = json!({"type": "istio-cni", "log_level": "info"});
         fs::write(&file, json!({"plugins": [{"type": PLUGIN, "mtu": 1450}, istio]}).to_string()).expect("written");

@@ -14,6 +14,7 @@ mod between_pods;
 mod bridge;
 pub mod bridge_filter;
 pub mod config;
+mod confinement;
 mod error;
 pub mod firewall;
 mod flows;
@@ -39,6 +40,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::process::ExitCode;
 
+pub use confinement::Confinement;
 pub use error::Error;
 pub use host::{
     CONFLIST, NodeNetworkOptions, configure, configure_for_trial, has_other_plugins, repair_bridge, restore_files,

@@ -15,7 +15,7 @@ use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use netlink::rule::Diversion;
 
-use crate::{Error, nft};
+use crate::{Error, NodeNetworkOptions, nft};
 
 /// Who reaches pods and Services through this node, besides its own pods and programs.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -31,15 +31,12 @@ pub fn table(family: Family) -> String {
 }
 
 /// Recreates the tables.
-pub(crate) fn apply(
-    bridge: &str,
-    cluster_cidr: &PerFamily<IpNet>,
-    service_cidr: Option<&PerFamily<IpNet>>,
-    entrances: &Entrances,
-) -> Result<(), Error> {
+pub(crate) fn apply(options: &NodeNetworkOptions) -> Result<(), Error> {
+    let NodeNetworkOptions { bridge, cluster_cidr, service_cidr, entrances, confinement, .. } = options;
     let of_family = |cluster: &IpNet| {
-        let services = service_cidr.and_then(|ranges| ranges.get(cluster.family()));
-        script(bridge, *cluster, services.copied(), entrances)
+        let services = service_cidr.as_ref().and_then(|ranges| ranges.get(cluster.family()));
+        let confining = confinement.as_ref().map_or_default(|confinement| confinement.script(bridge, *cluster));
+        script(bridge, *cluster, services.copied(), entrances) + &confining
     };
     nft::apply(&cluster_cidr.iter().map(of_family).collect::<String>())
 }

@@ -57,6 +57,8 @@ pub struct Config {
     pub domain: String,
     /// The file that names the host's resolvers: `/etc/resolv.conf`.
     pub resolv_conf: PathBuf,
+    /// While it is true, no query leaves the node, and names outside the cluster do not exist.
+    pub is_confined: watch::Receiver<bool>,
     /// Reads Nodes, which `system:coredns` may not list.
     pub node_informers: Informers,
     pub node_name: String,

@@ -8,7 +8,7 @@ use std::time::Instant;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
 use parking_lot::RwLock;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::custom::CustomRules;
 use crate::exchange::Transport;
@@ -29,6 +29,7 @@ pub struct Server<C> {
     cluster: C,
     forwarder: Forwarder,
     custom: RwLock<CustomRules>,
+    is_confined: watch::Receiver<bool>,
     pub(crate) forwarded: Arc<Semaphore>,
     pub(crate) connections: Arc<Semaphore>,
     /// Rotates the order of the records, so that clients that use the first one are spread out.
@@ -68,7 +69,23 @@ impl<C: ClusterData> Server<C> {
     pub fn new(zone: Zone, cluster: C, forwarder: Forwarder) -> Self {
         let forwarded = Arc::new(Semaphore::new(FORWARDED_MAX.into()));
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX.into()));
-        Self { zone, cluster, forwarder, custom: RwLock::default(), forwarded, connections, turn: AtomicUsize::new(0) }
+        let is_confined = watch::channel(false).1;
+        Self {
+            zone,
+            cluster,
+            forwarder,
+            custom: RwLock::default(),
+            is_confined,
+            forwarded,
+            connections,
+            turn: AtomicUsize::new(0),
+        }
+    }
+
+    /// While `is_confined` is true, a name that only a resolver could know does not exist.
+    #[must_use]
+    pub fn confined_while(self, is_confined: watch::Receiver<bool>) -> Self {
+        Self { is_confined, ..self }
     }
 
     /// Replaces the user's stub domains, hosts and rewrites.
@@ -168,7 +185,7 @@ impl<C: ClusterData> Server<C> {
                 Some(addresses) if matches!(kind, RecordType::A | RecordType::AAAA) => {
                     Answer::of_host(name, kind, &addresses)
                 }
-                _ if matches!(custom.resolvers(name), Some(None)) => Answer::NoSuchName,
+                _ if *self.is_confined.borrow() || matches!(custom.resolvers(name), Some(None)) => Answer::NoSuchName,
                 _ => Answer::Foreign,
             },
             answer => answer,

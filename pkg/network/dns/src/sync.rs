@@ -198,7 +198,7 @@ impl<'a> DnsController<'a> {
         let pods = (config.network == NodeNetwork::Nodes).then(unsaved);
         Ok(Self {
             config,
-            server: Arc::new(Server::new(zone, cluster.clone(), forwarder)),
+            server: Arc::new(Server::new(zone, cluster.clone(), forwarder).confined_while(config.is_confined.clone())),
             cluster,
             pod: config.pod.clone().unwrap_or_else(|| watch::channel(LocalPod::default()).1),
             pod_listeners: None,

@@ -177,7 +177,13 @@ impl<'a> NetworkChecker<'a> {
                 let is_usual = way_out.is_some() && self.most_have_a_way_out();
                 let (config, targets) = (self.config, self.targets());
                 let check = &mut self.way_out;
-                let outside = async move { Some(check.run(way_out?, machine, is_usual).await) };
+                let is_confined = self.network.confinement.is_some();
+                let outside = async move {
+                    if is_confined {
+                        return Some(CheckResult::Off("the pods of a rehearsal have no way out".to_owned()));
+                    }
+                    Some(check.run(way_out?, machine, is_usual).await)
+                };
                 let (outcome, outside) = tokio::join!(play_round(config, sockets, targets), outside);
                 [Some(outcome.pods.into()), Some(outcome.services.into()), outside]
             }

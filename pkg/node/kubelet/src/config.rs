@@ -100,6 +100,8 @@ pub struct Config {
     pub node_shutdown: Option<shutdown::ShutdownSettings>,
     /// Filters the traffic of pods; `None` if another component does.
     pub pod_network: Option<Arc<dyn PodNetwork>>,
+    /// While it is true, no pod starts that could reach something outside the cluster, and no remote volume is mounted.
+    pub is_confined: tokio::sync::watch::Receiver<bool>,
     /// Needs `client`. `None` lets all pods run without permits.
     pub permits: Option<crate::permits::PermitSettings>,
     /// Needs `client`. Without it, the node follows no cluster with an ID.
@@ -181,6 +183,7 @@ impl Config {
             containers: ContainerSettings::default(),
             node_shutdown: None,
             pod_network: None,
+            is_confined: tokio::sync::watch::channel(false).1,
             permits: None,
             ask_cluster: None,
         }

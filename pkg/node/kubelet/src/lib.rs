@@ -14,6 +14,7 @@ mod bound_pod;
 mod bus;
 mod cgroups;
 pub mod config;
+mod confinement;
 mod cpu_manager;
 mod dns;
 mod drain;

@@ -20,6 +20,9 @@ pub trait PodNetwork: Send + Sync {
         false
     }
 
+    /// Whether rules are in force that keep all pods of this network within the cluster.
+    fn confines_pods(&self) -> bool;
+
     /// Called when the pod is removed.
     fn leave(&self, uid: &str);
 }

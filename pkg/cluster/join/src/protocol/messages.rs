@@ -30,6 +30,9 @@ pub struct ClusterInfo {
     /// The networks outside of the cluster that may reach pods and cluster IPs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routed_networks: Vec<IpNet>,
+    /// The cluster is a rehearsal that nobody has opened. Only a server keeps its pods in, so no agent may run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confined: bool,
     /// The CAs of the clients that may call the kubelet, PEM. The first one signs.
     pub client_ca: String,
     /// The same for servers. An agent's saved file may lack it until a server has answered.

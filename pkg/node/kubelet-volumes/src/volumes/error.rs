@@ -36,6 +36,8 @@ pub enum VolumeError {
     Driver(#[from] csi::Error),
     #[error(transparent)]
     UnknownDriver(#[from] UnknownDriver),
+    #[error("the volume may be shared with other machines, so it waits until this rehearsal is opened")]
+    Confined,
     #[error("CSIDrivers has not been synced yet")]
     DriversNotSynced,
     #[error(transparent)]

@@ -25,6 +25,7 @@ mod nfs;
 mod ownership;
 mod payload;
 mod pod;
+mod remote;
 mod selinux;
 mod spec;
 mod subpath;
@@ -79,6 +80,8 @@ pub struct SetUpContext<'a> {
     /// `None` until the server has sent the Node.
     pub node: &'a (dyn Fn() -> Option<NodeView> + Sync),
     pub gate: &'a dyn MountGate,
+    /// Only volumes on this machine may be set up.
+    pub is_confined: bool,
     pub pod_ips: &'a [String],
     pub host_ips: &'a [String],
 }

@@ -347,6 +347,9 @@ async fn make(
     if !is_safe_name(spec.name()) {
         return Err(VolumeError::BadPath(spec.name().to_owned()).into());
     }
+    if context.is_confined {
+        super::remote::refuse(spec, plugin)?;
+    }
     if spec.persistent.is_some()
         && let Some(node) = (context.node)()
         && !spec.is_reachable(&node.name, &|key| node.labels.get(key).map(String::as_str))

@@ -10,6 +10,7 @@ use kubelet_base::objects::ObjectError;
 use kubelet_devices::claims::ClaimError;
 use kubelet_volumes::volumes::{PodVolumeErrors, VolumeError};
 
+use crate::confinement::WayOut;
 use crate::lookup_error::LookupError;
 use crate::runtime::pod_network::PodNetworkError;
 use crate::userns::UserNamespaceError;
@@ -47,6 +48,8 @@ pub enum SyncError {
     Sandbox(#[from] SandboxError),
     #[error("Cannot apply network policies to the pod: {0}")]
     Network(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("The pod waits until this rehearsal is opened, because {0}")]
+    Confined(#[from] WayOut),
     #[error("Cannot get the pod's permit: {0}")]
     Permit(#[from] crate::permits::Error),
     #[error("Unable to attach or mount volumes: {0}")]
@@ -84,7 +87,7 @@ impl SyncError {
             Self::Claims(_) => "FailedPrepareDynamicResources",
             Self::Sandbox(SandboxError::Network(PodNetworkError::NotReady(_))) => "NetworkNotReady",
             Self::Sandbox(_) => "FailedCreatePodSandBox",
-            Self::Network(_) => "NetworkNotReady",
+            Self::Network(_) | Self::Confined(_) => "NetworkNotReady",
             Self::Permit(_) => "FailedPermit",
             Self::PermitVolumes(_) => "FailedMount",
             Self::Kill(_) => "FailedKillPod",

@@ -130,6 +130,7 @@ impl PodWorker {
         let pod_ips = self.pod_ips(pod);
         let given = kubelet.given(pod.uid());
         let node = || kubelet.known_node();
+        let is_confined = *kubelet.config.is_confined.borrow();
         let context = volumes::SetUpContext {
             pod,
             budget: kubelet_base::budget::ByteBudget::for_files_of_pod(),
@@ -141,6 +142,7 @@ impl PodWorker {
             resources: &kubelet.node_resources(),
             node: &node,
             gate: &PodGate { kubelet: &kubelet, uid: pod.uid(), is_running: self.runtime.ready_sandbox().is_some() },
+            is_confined,
             pod_ips: &pod_ips,
             host_ips: &host_ips,
         };
@@ -207,6 +209,9 @@ impl PodWorker {
         // Its successor would run beside it.
         if let Some(kill) = actions.kill.iter().find(|kill| self.runtime.running().any(|found| found.id == kill.id)) {
             return Err(SyncError::StillRunning(kill.name.clone()));
+        }
+        if *kubelet.config.is_confined.borrow() {
+            crate::confinement::check(pod, kubelet.config.pod_network.as_deref())?;
         }
         let attempt = actions.create_sandbox.or(self.runtime.sandboxes.first().map(|s| s.attempt)).unwrap_or(0);
         let users = kubelet.user_namespace(pod).await.map_err(SandboxError::from)?;

@@ -438,6 +438,10 @@ impl crate::pod_network::PodNetwork for Filter {
         })
     }
 
+    fn confines_pods(&self) -> bool {
+        false
+    }
+
     fn leave(&self, uid: &str) {
         self.left.lock().push(uid.to_owned());
     }

@@ -128,6 +128,7 @@ fn options(dir: &Path, pods: &str, cluster: &str, services: &str) -> cni::NodeNe
         bridge: "cni0".into(),
         mtu: Some(1400),
         entrances: Entrances { routed_networks: Vec::new(), tunnels: Some(Vec::new()) },
+        confinement: None,
     }
 }
 
@@ -354,6 +355,36 @@ fn only_routed_networks_reach_pods_also_without_the_tables() {
         assert!(spaces.seen_by("a", "0.0.0.0:80", "node", "10.99.1.2:80").is_some(), "the node itself");
         spaces.within("node", cni::perimeter::remove).unwrap();
         assert!(spaces.seen_by("a", "0.0.0.0:80", "world", "10.99.1.2:80").is_some(), "after the removal");
+    });
+}
+
+#[test]
+fn confined_pods_reach_only_each_other_and_the_open_ports_of_the_node() {
+    if !privileged() {
+        return;
+    }
+    with_two_pods("", |spaces, node| {
+        node.call("ADD", "a", json!([{ "hostPort": 8081, "containerPort": 80 }])).unwrap();
+        let confine = |own_ports| {
+            let confinement = Some(cni::Confinement { own_ports });
+            let options = cni::NodeNetworkOptions { confinement, ..node.options.clone() };
+            spaces.within("node", || configure(&options)).unwrap();
+        };
+        let reaches = |client, server, to| spaces.seen_by(server, "[::]:80", client, to).is_some();
+        let outside = ["172.20.0.2:80", "[2001:db8:20::2]:80"];
+        let of_node = ["172.20.0.1:80", "[2001:db8:20::1]:80"];
+
+        confine(vec![cni::firewall::Port::tcp(80)]);
+        assert_eq!(outside.map(|to| reaches("a", "world", to)), [false; 2]);
+        assert!(!arrives(spaces, "a", "172.20.0.2:5000", "world"));
+        assert_eq!(of_node.map(|to| reaches("a", "node", to)), [true; 2]);
+        assert_eq!(["10.99.1.2:80", "[fd00:99:0:1::2]:80"].map(|to| reaches("b", "a", to)), [true; 2]);
+        assert!(reaches("world", "a", "172.20.0.1:8081") && reaches("node", "world", outside[0]));
+        confine(Vec::new());
+        assert_eq!(of_node.map(|to| reaches("a", "node", to)), [false; 2]);
+
+        spaces.within("node", || configure(&node.options)).unwrap();
+        assert_eq!(outside.map(|to| reaches("a", "world", to)), [true; 2]);
     });
 }
 

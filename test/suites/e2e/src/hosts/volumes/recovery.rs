@@ -1,11 +1,14 @@
 //! `coracle recover` brings back a namespace, a moment, and PostgreSQL after the loss of all machines.
 
+mod outside;
+
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
+use self::outside::Outside;
 use super::{claims, directory, lean_host, lean_hosts, refused, standby_class, time};
 use crate::host::EVICTION;
 use crate::hosts::scenarios::explained;
@@ -76,12 +79,13 @@ pub fn recovered() -> anyhow::Result<()> {
         refused(&hosts[3], &admin.line("--yes"), &["--rehearsal", "are running"])?;
         refused(&hosts[0], &admin.line("--yes --rehearsal"), &["spare machine"])?;
 
+        let outside = Outside::start(&hosts[0])?;
         let old_name = hosts[0].kubectl()?.run("-n kept get pod app-0 -o jsonpath={.spec.nodeName}")?;
         admin.archived_moment(&hosts[0])?;
         for host in &mut hosts[..3] {
             host.switch_off()?;
         }
-        step("a rehearsal only reads the bucket", || admin.rehearse(&hosts[3]))?;
+        step("a rehearsal only reads the bucket, and reaches nothing else", || admin.rehearse(&hosts[3], &outside))?;
         hosts[3].switch_off()?;
 
         // It has the name of one lost machine, and the address of another.
@@ -260,12 +264,19 @@ impl Administrator {
         crate::hosts::wait_members(server, 3)
     }
 
-    fn rehearse(&self, spare: &Host) -> anyhow::Result<()> {
+    fn rehearse(&self, spare: &Host, outside: &Outside) -> anyhow::Result<()> {
         let contents =
             || Vec::from_iter(self.bucket.state().objects.iter().map(|(key, it)| (key.clone(), it.bytes.clone())));
         let before = contents();
-        self.recover(spare, "--rehearsal --yes")?;
+        // Production has filled the queues.
+        outside.take_clients();
+        outside.take_askers();
+        let said = self.recover(spare, "--rehearsal --yes")?;
         check_data(spare, "blank")?;
+        outside.check_closed(spare)?;
+        let opening = said.split('`').find(|part| part.starts_with("echo open")).context("no step opens it")?;
+        ensure!(spare.command("sh".as_ref()).args(["-c", opening]).status()?.success(), "{opening} has failed");
+        outside.check_open(spare)?;
 
         let status = String::from_utf8(spare.command(&spare.program).arg("status").output()?.stdout)?;
         ensure!(status.contains("is a rehearsal"), "{status}");
