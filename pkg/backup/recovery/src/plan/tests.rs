@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 
-mod choices;
+mod backups;
 mod copies;
 mod holds;
 
@@ -12,13 +12,11 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::application::Application;
-use super::backups::ClaimBackups;
-use super::choice::{ApplicationPast, ChosenGoal};
 use super::data::DataTarget;
+use super::deletions::GoneObjects;
 use super::goal::UndoGoal;
 use super::helm;
-use super::history::{ApplicationChange, ChangeHistory, ChangeScope};
-use super::objects::{NAMESPACE, ObjectName, ObjectSet, RECOVERED, STOPPED, StatePoint};
+use super::objects::{NAMESPACE, ObjectName, ObjectSet, STOPPED};
 use super::writes::ObjectAction::{self, Create, Delete, Hold, Leave, SetBack, Stop};
 use super::writes::WritePlan;
 
@@ -41,56 +39,38 @@ fn names(plan: &WritePlan, action: ObjectAction) -> String {
     Vec::from_iter(plan.objects(action).map(|it| ObjectName::of(&it.body).to_string())).join(" ")
 }
 
-/// A cluster whose log has a step after each write. The revision is the time.
+/// A cluster in which each write takes a second. The resourceVersion is the time.
 struct Shop {
     live: ObjectSet,
-    history: ChangeHistory,
-    backups: ClaimBackups,
+    /// The objects of the last backup.
+    saved: ObjectSet,
     now: i64,
 }
 
 impl Shop {
     fn new() -> Self {
-        Self::with_scope(ChangeScope::Cluster)
-    }
-
-    fn with_scope(scope: ChangeScope) -> Self {
-        let history = ChangeHistory::new(scope);
-        let mut shop = Self { live: ObjectSet::default(), history, backups: ClaimBackups::default(), now: 0 };
-        shop.snapshot(1);
-        shop.record(1, "pending-install");
+        let mut shop = Self { live: ObjectSet::default(), saved: ObjectSet::default(), now: 1 };
         for object in items(&decode_yaml_documents(include_str!("shop.yaml")).unwrap()[0]) {
             shop.create(object.clone());
         }
         shop.record(1, "deployed");
-        shop.pass(1000 - shop.now);
+        shop.now = 1000;
+        shop.back_up();
         shop
     }
 
-    fn point(&self) -> StatePoint {
-        StatePoint { revision: self.now.cast_unsigned(), time: at(self.now) }
-    }
-
-    /// Ends a step of the log.
-    fn pass(&mut self, seconds: i64) {
-        self.now += seconds;
-        let known = self.history.objects();
-        let names = known.all().chain(self.live.all()).map(|(name, _)| name);
-        let changed = names.filter(|name| known.saved(name) != self.live.saved(name));
-        let updates = changed.map(|name| (name.clone(), self.live.saved(name).cloned())).collect();
-        self.history.add_log_step(self.point(), updates);
-    }
-
-    /// Adds a state without the steps that have led to it.
-    fn snapshot(&mut self, seconds: i64) {
-        self.now += seconds;
-        self.history.add_state(self.point(), &self.live);
+    /// It keeps outlines, as the readers of backups do.
+    fn back_up(&mut self) {
+        self.saved = ObjectSet::default();
+        for (_, saved) in self.live.all() {
+            self.saved.add_outline(&saved.plural, saved.object.clone()).unwrap();
+        }
     }
 
     fn write(&mut self, mut object: Value) {
         object["metadata"]["resourceVersion"] = self.now.to_string().into();
         self.live.add("things", object);
-        self.pass(1);
+        self.now += 1;
     }
 
     fn create(&mut self, mut object: Value) {
@@ -111,13 +91,9 @@ impl Shop {
     }
 
     fn record(&mut self, revision: u32, status: &str) {
-        self.record_with(revision, status, revision);
-    }
-
-    /// A rollback has the `values` of an earlier revision.
-    fn record_with(&mut self, revision: u32, status: &str, values: u32) {
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"namespace": "shop", "labels": {"name": "wiki"}}});
-        let release = json!({"version": revision, "config": values, "manifest": MANIFEST, "info": {"status": status}});
+        let release =
+            json!({"version": revision, "config": revision, "manifest": MANIFEST, "info": {"status": status}});
         self.write(helm::encode(&secret, &release).unwrap());
     }
 
@@ -134,27 +110,29 @@ impl Shop {
     fn delete(&mut self, all: &str) {
         for text in all.split(' ') {
             self.live.set(name(text), None);
-            self.pass(1);
         }
     }
 
-    fn listed(&self) -> Vec<String> {
-        let row = |(change, command): (&ApplicationChange, String)| {
-            format!("{}: {}", change.summary(), command.trim_start_matches("coracle recover "))
-        };
-        self.history.undo_commands().into_iter().map(row).collect()
+    fn saved(&self, names: &str) -> Application {
+        Application::find_all(&self.saved, &Vec::from_iter(names.split(' ').map(name))).unwrap()
     }
 
-    fn past(&self, names: &str) -> ApplicationPast<'_> {
-        ApplicationPast::of(&Vec::from_iter(names.split(' ').map(name)), &self.history, &self.backups)
-    }
-
-    fn choose(&self, names: &str, id: Option<&str>) -> ChosenGoal {
-        self.past(names).choose(id).unwrap()
-    }
-
+    /// The user has picked the backup.
     fn goal(&self, names: &str) -> UndoGoal {
-        self.choose(names, None).goal
+        UndoGoal::new(self.saved(names), at(1000), DataTarget::Before(at(1000)))
+    }
+
+    /// The user has picked nothing.
+    fn missing(&self, names: &str) -> UndoGoal {
+        UndoGoal { sets_back: false, ..UndoGoal::new(self.saved(names), at(1000), DataTarget::Newest) }
+    }
+
+    fn deletions(&self) -> Vec<String> {
+        let mut gone = GoneObjects::default();
+        for (_, saved) in self.saved.all().filter(|(name, _)| !self.live.has(name)) {
+            gone.note(&saved.plural, saved.object.clone(), at(1000)).unwrap();
+        }
+        gone.deletions().iter().map(|deletion| deletion.name.to_string()).collect()
     }
 
     fn plan(&self, goal: &UndoGoal, refilled: &[&str]) -> WritePlan {
@@ -178,19 +156,15 @@ fn a_word_is_an_application_or_a_path() {
 }
 
 #[test]
-fn an_uninstallation_is_one_change_and_returns_whole() {
+fn an_uninstalled_release_returns_whole_and_sets_nothing_back() {
     let mut shop = Shop::new();
-    assert_eq!(shop.listed(), [""; 0]);
-    shop.record(1, "uninstalling");
     shop.delete("service/wiki deployment/wiki /clusterrolebinding/wiki /clusterrole/wiki pvc/wiki secret/sh.helm.release.v1.wiki.v1");
-    shop.delete("/storageclass/fast /storageclass/unused");
-    assert_eq!(shop.listed(), ["deleted: -n shop release/wiki"]);
-    assert_eq!(shop.history.last_deletion().unwrap().state.revision, 1000);
+    assert_eq!(shop.deletions(), ["release/wiki"]);
 
+    shop.delete("/storageclass/fast /storageclass/unused");
     shop.upgrade("sts/orders");
     shop.patch("cm/shared", &json!({"data": {"colour": "blue"}}));
-    assert!(shop.history.last_deletion().is_none());
-    let plan = shop.plan(&shop.goal("release/wiki"), &["wiki"]);
+    let plan = shop.plan(&shop.missing("release/wiki"), &["wiki"]);
     assert_eq!(
         names(&plan, Create),
         "storageclass/fast secret/sh.helm.release.v1.wiki.v1 pvc/wiki service/wiki clusterrole/wiki clusterrolebinding/wiki deployment/wiki"
@@ -205,88 +179,40 @@ fn an_uninstallation_is_one_change_and_returns_whole() {
 #[test]
 fn a_workload_returns_with_what_was_deleted_just_before_it() {
     let mut shop = Shop::new();
-    shop.delete("ingress/orders service/orders sts/orders pvc/data-orders-0 pvc/data-orders-old-0");
-    assert_eq!(shop.listed(), ["deleted: -n shop pvc/data-orders-old-0", "deleted: -n shop statefulset/orders"]);
-    let plan = shop.plan(&shop.goal("sts/orders"), &[]);
+    shop.delete("ingress/orders service/orders");
+    let mut application = Application::find(&shop.live, &name("sts/orders")).unwrap();
+    application.add_missing(&shop.saved("sts/orders"));
+    shop.delete("sts/orders pvc/data-orders-0 pvc/data-orders-old-0");
+
+    let plan = shop.plan(&UndoGoal { application, ..shop.missing("sts/orders") }, &[]);
     assert_eq!(names(&plan, Create), "pvc/data-orders-0 service/orders ingress/orders statefulset/orders");
 }
 
 #[test]
-fn only_an_upgrade_takes_the_data_back() {
+fn a_deletion_has_no_row_for_what_returns_with_it() {
     let mut shop = Shop::new();
-    shop.delete("service/orders");
-    assert_eq!(shop.goal("sts/orders").data, DataTarget::Newest);
-
-    shop.upgrade("sts/orders");
-    shop.upgrade("sts/orders");
-    shop.patch("sts/orders", &json!({"spec": {"replicas": 0}}));
-    assert_eq!(shop.goal("sts/orders").data, DataTarget::Before(at(1002)));
-    assert_eq!(
-        shop.listed(),
-        [
-            "upgraded: -n shop statefulset/orders",
-            "upgraded: -n shop statefulset/orders --version 1001",
-            "service/orders deleted: -n shop statefulset/orders --version 1000"
-        ]
-    );
-    assert_eq!(shop.choose("sts/orders", Some("1000")).goal.data, DataTarget::Before(at(1000)));
+    shop.delete("sts/orders pvc/data-orders-0 pvc/data-orders-old-0");
+    assert_eq!(shop.deletions(), ["pvc/data-orders-old-0", "statefulset/orders"]);
+    shop.delete("/namespace/shop");
+    assert_eq!(shop.deletions(), ["namespace/shop"]);
 }
 
 #[test]
-fn after_a_rollback_the_undo_takes_the_data_from_before_the_upgrade() {
+fn what_exists_goes_back_only_to_a_backup_that_is_picked() {
     let mut shop = Shop::new();
-    shop.upgrade("sts/orders");
-    shop.pass(600);
-    shop.patch("sts/orders", &json!({"spec": {"template": {"spec": {"hostname": "one"}}}}));
-    let goal = shop.goal("sts/orders");
-    assert_eq!((&*names(&shop.plan(&goal, &[]), SetBack), goal.data), ("", DataTarget::Before(at(1000))));
-    assert_eq!(
-        shop.listed(),
-        ["upgraded: -n shop statefulset/orders --version 1601", "upgraded: -n shop statefulset/orders"]
-    );
+    shop.upgrade("deployment/wiki");
+    shop.record(2, "deployed");
+    assert!(!shop.plan(&shop.missing("release/wiki"), &[]).has_work());
+    assert!(shop.plan(&shop.goal("release/wiki"), &["wiki"]).does(SetBack, &name("deployment/wiki")));
 }
 
 #[test]
-fn a_second_attempt_at_an_upgrade_is_no_rollback() {
+fn a_release_whose_history_was_kept_is_missing_all_the_same() {
     let mut shop = Shop::new();
-    for hostname in ["two", "one", "two", "one", "two", "one", "two"] {
-        shop.pass(60);
-        shop.patch("sts/orders", &json!({"spec": {"template": {"spec": {"hostname": hostname}}}}));
-    }
-    let goal = shop.goal("sts/orders");
-    assert_eq!(names(&shop.plan(&goal, &[]), SetBack), "statefulset/orders");
-    assert_eq!(goal.data, DataTarget::Before(at(shop.now - 1)));
-}
-
-#[test]
-fn the_writes_of_a_recovery_are_one_change_that_only_its_id_undoes() {
-    let mut shop = Shop::new();
-    let mark = |value: Value| json!({"metadata": {"annotations": {name("release/wiki").recovery_mark(): value}}});
-    let upgrade = |shop: &mut Shop, revision| {
-        shop.record(revision, "pending-upgrade");
-        shop.patch("deployment/wiki", &json!({"spec": {"template": {"spec": {"hostname": "two"}}}}));
-        shop.record(revision, "deployed");
-    };
-    let good = shop.live.get(&name("deployment/wiki")).unwrap().clone();
-    upgrade(&mut shop, 2);
-
-    shop.patch("/namespace/shop", &mark(r#"{"command": "coracle recover -n shop release/wiki"}"#.into()));
-    shop.record(3, "deployed");
-    shop.write(good);
-    shop.patch("/namespace/shop", &mark(Value::Null));
-    let recovered = shop.now;
-    assert_eq!(shop.goal("release/wiki").data, DataTarget::Before(at(1000)));
-    upgrade(&mut shop, 4);
-
-    assert_eq!(shop.goal("release/wiki").data, DataTarget::Before(at(recovered)));
-    assert_eq!(
-        shop.listed(),
-        [
-            "upgraded from revision 3: -n shop release/wiki",
-            "recovered: -n shop release/wiki --version 1004",
-            "upgraded from revision 1: -n shop release/wiki --version 1000"
-        ]
-    );
+    shop.record(1, "uninstalled");
+    shop.delete("deployment/wiki");
+    let plan = shop.plan(&shop.missing("release/wiki"), &[]);
+    assert_eq!([Create, SetBack].map(|it| names(&plan, it)), ["deployment/wiki", "secret/sh.helm.release.v1.wiki.v1"]);
 }
 
 #[test]
@@ -301,31 +227,19 @@ fn the_undo_of_a_part_names_its_release() {
 }
 
 #[test]
-fn between_two_snapshots_the_object_dates_its_change() {
-    let mut shop = Shop::new();
-    shop.now = 9000;
-    let spec = json!({"template": {"spec": {"hostname": "two"}}});
-    shop.patch("sts/orders", &json!({"metadata": {"managedFields": [{"time": at(5000).to_string()}]}, "spec": spec}));
-    assert_eq!(shop.goal("sts/orders").data, DataTarget::Before(at(5000)));
-}
-
-#[test]
 fn an_upgrade_of_a_release_is_rolled_back_from_before_its_hooks() {
     let mut shop = Shop::new();
     shop.record(2, "pending-upgrade");
     let pod = json!({"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "wiki"}}]}});
     shop.create(json!({"kind": "Job", "name": "migrate", "spec": {"template": pod}}));
-    shop.pass(300);
     shop.upgrade("deployment/wiki");
     shop.create(json!({"kind": "ConfigMap", "name": "extra", "release": "wiki"}));
     shop.create(json!({"kind": "PersistentVolumeClaim", "name": "extra", "release": "wiki"}));
     shop.record(1, "superseded");
     shop.record(2, "deployed");
-    assert_eq!(shop.listed(), ["upgraded from revision 1: -n shop release/wiki"]);
 
     let goal = shop.goal("release/wiki");
     let plan = shop.plan(&goal, &["wiki"]);
-    assert_eq!(goal.data, DataTarget::Before(at(1000)));
     assert_eq!(names(&plan, SetBack), "secret/sh.helm.release.v1.wiki.v2 deployment/wiki");
     assert_eq!(
         [Delete, Hold, Stop].map(|action| names(&plan, action)),
@@ -351,33 +265,6 @@ fn a_second_run_starts_what_the_first_has_stopped() {
 
     let plan = shop.plan(&goal, &[]);
     assert_eq!([SetBack, Hold].map(|action| names(&plan, action)), ["", "statefulset/orders"]);
-    assert_eq!(shop.listed(), [""; 0]);
-}
-
-#[test]
-fn the_changes_of_a_recovered_application_stay_in_the_list() {
-    let mut shop = Shop::new();
-    shop.upgrade("sts/orders");
-    let digest = Application::find(&shop.live, &name("sts/orders")).unwrap().digest();
-    shop.patch("sts/orders", &json!({"metadata": {"annotations": {RECOVERED: digest}}}));
-    assert_eq!(shop.listed(), ["upgraded: -n shop statefulset/orders --version 1000"]);
-    shop.delete("service/orders");
-    assert_eq!(shop.listed()[0], "service/orders deleted: -n shop statefulset/orders");
-}
-
-#[test]
-fn a_repeated_recovery_of_a_namespace_revives_no_earlier_deletion() {
-    let mut shop = Shop::new();
-    shop.delete("sts/orders");
-    assert!(shop.history.last_deletion().is_some());
-    shop.patch("/namespace/shop", &json!({"metadata": {"annotations": {RECOVERED: shop.now.to_string()}}}));
-    assert!(shop.history.last_deletion().is_none());
-
-    let mut shop = Shop::new();
-    shop.create(json!({"kind": "Deployment", "name": "blog"}));
-    shop.delete("sts/orders deployment/blog");
-    shop.create(json!({"kind": "Deployment", "name": "blog"}));
-    assert!(shop.history.last_deletion().is_none());
 }
 
 #[test]
@@ -385,11 +272,7 @@ fn another_namespace_cannot_join_a_release() {
     let mut shop = Shop::new();
     let mut forged = shop.live.get(&name("deployment/wiki")).unwrap().clone();
     forged["metadata"]["namespace"] = "other".into();
-    shop.write(forged.clone());
-    forged["spec"]["template"]["spec"]["hostname"] = "two".into();
     shop.write(forged);
-
-    assert!(shop.past("release/wiki").choose(None).is_none());
     assert_eq!(Application::find(&shop.live, &name("release/wiki")).unwrap().objects.within("other").count(), 0);
 }
 
@@ -420,29 +303,39 @@ fn an_application_shares_nothing_with_itself() {
     // The upgrade gives the claim Helm's annotations.
     let claim = shop.live.get(&name("pvc/wiki")).unwrap().clone();
     shop.patch("pvc/wiki", &json!({"metadata": {"annotations": null}}));
+    shop.back_up();
     shop.record(2, "deployed");
     shop.write(claim);
     assert_eq!(shop.plan(&shop.goal("release/wiki"), &[]).claims.len(), 1);
 }
 
 #[test]
-fn only_a_deletion_of_the_last_minutes_returns_unnamed() {
+fn a_revoked_permission_returns_only_by_name_or_with_its_namespace() {
     let mut shop = Shop::new();
-    shop.delete("sts/orders");
-    shop.pass(800);
-    assert!(shop.history.last_deletion().is_some());
-    shop.pass(200);
-    assert!(shop.history.last_deletion().is_none());
+    shop.create(json!({"kind": "RoleBinding", "name": "contractor", "subjects": [{"kind": "User", "name": "c"}]}));
+    shop.back_up();
+    let goal = shop.missing("/namespace/shop");
+    shop.delete("rolebinding/contractor cm/shared");
 
-    // Between two snapshots, it may have any age.
-    let mut shop = Shop::new();
-    shop.now += 3600;
-    shop.delete("sts/orders");
-    assert!(shop.history.last_deletion().is_none());
+    let plan = shop.plan(&goal, &[]);
+    assert_eq!(names(&plan, Create), "configmap/shared");
+    assert!(plan.notes[0].contains("`coracle recover -n shop rolebinding/contractor`"), "{:?}", plan.notes);
+    assert_eq!(names(&shop.plan(&shop.missing("rolebinding/contractor"), &[]), Create), "rolebinding/contractor");
 
+    shop.delete("/namespace/shop");
+    assert!(shop.plan(&goal, &[]).does(Create, &name("rolebinding/contractor")));
+}
+
+#[test]
+fn a_recovery_is_complete_only_if_its_workloads_exist_as_planned() {
     let mut shop = Shop::new();
-    shop.delete("sts/orders");
-    shop.create(json!({"kind": "Deployment", "name": "successor"}));
-    shop.patch("deployment/successor", &json!({"metadata": {"creationTimestamp": at(1001).to_string()}}));
-    assert!(shop.history.last_deletion().is_none());
+    let goal =
+        UndoGoal::new(Application::find(&shop.live, &name("release/wiki")).unwrap(), at(1000), DataTarget::Newest);
+    let plan = shop.plan(&goal, &[]);
+    plan.check_outcome(&goal, &shop.live).unwrap();
+
+    shop.patch("deployment/wiki", &json!({"spec": {"template": {"spec": {"containers": [{"image": "other"}]}}}}));
+    assert!(plan.check_outcome(&goal, &shop.live).unwrap_err().to_string().contains("other images"));
+    shop.delete("deployment/wiki");
+    assert!(plan.check_outcome(&goal, &shop.live).unwrap_err().to_string().contains("does not exist"));
 }

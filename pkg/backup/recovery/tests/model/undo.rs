@@ -122,7 +122,7 @@ impl World {
     fn undo(&mut self, goal: &UndoGoal, live: &ObjectSet) -> Option<ObjectSet> {
         let name = &goal.application.name;
         let mut writes = WritePlan::of(goal, live).unwrap();
-        let mut request = writes.data_request("1", false);
+        let mut request = writes.data_request(goal, "1", false);
         request.alone &= self.bug != Some(PlantedBug::UndoTakesPartners);
         let data = DataPlan::of(&ClusterFacts { backups: self.listing(), ..self.facts() }, &request, &[]);
         data.check_refusals().ok()?;

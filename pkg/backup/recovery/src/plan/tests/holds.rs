@@ -26,7 +26,7 @@ impl Shop {
         }
         shop.create(json!({"kind": "Db", "name": "one", "spec": {"version": 1}}));
         shop.patch("sts/orders", &owned_by("example.com/v1", "Db", "one"));
-        shop.pass(2000 - shop.now);
+        shop.back_up();
         shop
     }
 
@@ -53,16 +53,12 @@ fn held(plan: &WritePlan) -> Vec<&str> {
 fn the_upgrade_of_a_custom_resource_goes_back_with_its_data_while_its_pods_wait() {
     let mut shop = Shop::with_operator();
     shop.patch(DB, &json!({"spec": {"version": 2}}));
-    assert_eq!(shop.goal(DB).data, DataTarget::Newest);
-    shop.pass(60);
     shop.upgrade("sts/orders");
     shop.create(json!({"kind": "Job", "name": "migrate", "spec": {"template": {"spec": pods_on("data-orders-0")}}}));
     shop.patch("job/migrate", &owned_by("example.com/v1", "Db", "one"));
-    assert_eq!(shop.listed(), [format!("upgraded: -n shop {DB}")]);
 
     let goal = shop.goal(DB);
     let plan = shop.plan(&goal, &["data-orders-0"]);
-    assert_eq!(goal.data, DataTarget::Before(at(2000)));
     assert_eq!(held(&plan), ["data-orders-0"]);
     assert_eq!([Hold, Stop].map(|action| names(&plan, action)), ["statefulset/orders", "job/migrate"]);
 
