@@ -65,16 +65,6 @@ impl NodeConstraint {
             && self.labels.iter().all(|(key, value)| label(key) == Some(value))
             && self.affinity.as_ref().is_none_or(|affinity| affinity.matches(name, &label))
     }
-
-    /// Whether each is tied to one node, and these differ.
-    pub(crate) fn is_apart_from(&self, other: &Self) -> bool {
-        self.only_node().zip(other.only_node()).is_some_and(|(own, other)| own != other)
-    }
-
-    fn only_node(&self) -> Option<&str> {
-        let pinned = self.affinity.as_ref().and_then(|affinity| affinity.only_value(HOSTNAME));
-        Some(self.name.as_str()).filter(|name| !name.is_empty()).or(pinned)
-    }
 }
 
 fn required_affinity(required: &Value) -> Option<NodeSelector> {

@@ -1,7 +1,6 @@
 //! The place where a volume keeps data that outlives its pods.
 
 use std::fmt;
-use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
 use apimachinery::meta::ObjectExt as _;
@@ -81,27 +80,6 @@ impl Storage {
             Self::Remote(_) => self.clone(),
         }
     }
-
-    /// False only if the two are surely apart. A server may have several names, and only its driver can tell whether
-    /// two volumes of another type are the same.
-    pub fn may_overlap(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::HostPath(own), Self::HostPath(other)) => are_nested(own, other),
-            (Self::Remote(own), Self::Remote(other)) if own.is_share() && other.is_share() => {
-                let addresses = own.server.parse::<IpAddr>().ok().zip(other.server.parse::<IpAddr>().ok());
-                addresses.is_none_or(|(own, other)| own == other)
-                    && own.paths.iter().any(|own| other.paths.iter().any(|other| are_nested(own, other)))
-            }
-            (Self::Remote(own), Self::Remote(other)) => own.kind == other.kind && own.driver == other.driver,
-            _ => false,
-        }
-    }
-}
-
-impl RemoteVolume {
-    fn is_share(&self) -> bool {
-        !self.server.is_empty() && !self.paths.is_empty()
-    }
 }
 
 impl fmt::Display for Storage {
@@ -115,11 +93,6 @@ impl fmt::Display for Storage {
             },
         }
     }
-}
-
-/// Whether either path is, or contains, the other.
-fn are_nested(one: &Path, other: &Path) -> bool {
-    one.starts_with(other) || other.starts_with(one)
 }
 
 /// Resolves `.` and `..` by the text alone. Only the node could follow a symbolic link.

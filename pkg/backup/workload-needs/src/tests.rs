@@ -135,18 +135,3 @@ fn a_workload_is_named_before_its_pod_and_shares_nothing_with_its_own_pvc() {
     owner["metadata"]["namespace"] = "sorter".into();
     assert_eq!(other_user(&[owner], false), None);
 }
-
-#[test]
-fn remote_volumes_overlap_unless_they_are_surely_apart() {
-    let nfs = |server, path| json!({"nfs": {"server": server, "path": path}});
-    let csi = |driver| json!({"csi": {"driver": driver, "volumeHandle": "1"}});
-    for (one, other, expected) in [
-        (nfs("nas", "/a"), nfs("192.0.2.1", "/a/b/"), true),
-        (nfs("nas", "/a"), nfs("nas", "/ab"), false),
-        (nfs("192.0.2.1", "/a"), nfs("192.0.2.2", "/a"), false),
-        (csi("one"), csi("one"), true),
-        (csi("one"), csi("other"), false),
-    ] {
-        assert_eq!(Storage::of(&one).unwrap().may_overlap(&Storage::of(&other).unwrap()), expected, "{one} {other}");
-    }
-}

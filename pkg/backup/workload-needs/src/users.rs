@@ -172,18 +172,6 @@ impl StorageUsers {
         self.users.iter().find(|user| matches!(&user.storage, Storage::HostPath(path) if path.starts_with(&own)))
     }
 
-    /// The first user whose data a writer of this PersistentVolume could change, on any node.
-    pub fn beside_volume(&self, volume: &Value) -> Option<&StorageUser> {
-        let storage = Storage::of(&volume["spec"])?;
-        let nodes = NodeConstraint::of_volume(volume);
-        self.users.iter().find(|user| match &user.name {
-            UserName::Volume { claim: None, .. } => false,
-            UserName::Volume { name, .. } if name == volume.name() => false,
-            _ if user.is_read_only || user.is_system_daemon || nodes.is_apart_from(&user.nodes) => false,
-            _ => user.storage.may_overlap(&storage),
-        })
-    }
-
     fn keeps_data_below(&self, user: &StorageUser, path: &Path) -> bool {
         let is_only_read = match &user.name {
             UserName::Volume { claim: Some(claim), .. } => self.written_claims.get(claim) == Some(&false),

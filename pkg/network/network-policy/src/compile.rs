@@ -133,6 +133,9 @@ impl Compiler {
         isolated.insert(address);
         let chain = format!("{prefix}-{address}").replace(':', "_");
         compiled.contents.insert(map.to_owned(), address.to_string(), format!("goto {chain}"));
+        if direction == Direction::Egress && pod.policies.iter().any(|policy| policy.name == crate::COPY_POLICY) {
+            compiled.contents.insert("from-copies".to_owned(), address.to_string(), format!("goto {chain}"));
+        }
         compiled.contents.insert("itself".to_owned(), format!("{address} . {address}"), String::new());
         compiled.contents.chains.insert(chain, rules);
     }

@@ -41,6 +41,12 @@ pub use nft::Error;
 pub use table::trial_script;
 pub use types::NetworkPolicy;
 
+/// The name of the policy that `coracle recover --into` creates. Unlike others, it also keeps its pods from their own node,
+/// where the gateway and the pods with `hostNetwork` would lead to the original.
+pub const COPY_POLICY: &str = "coracle-copy";
+/// A label of each Node that says whether this crate runs there: `true` or `false`.
+pub const ENFORCED_LABEL: &str = "coracle.io/enforces-network-policies";
+
 #[derive(Clone)]
 pub struct Config {
     /// The address families of the pods.

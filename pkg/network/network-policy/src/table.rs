@@ -98,7 +98,8 @@ pub fn name(family: Family) -> String {
 }
 
 /// The fixed part of a table. A pod can always reach itself, and every connection between a pod and its own node is allowed,
-/// except to `dns` and from the gateway: they stand for pods, although they run on the node.
+/// except to `dns` and from the gateway: they stand for pods, although they run on the node. The pods of a
+/// [`crate::COPY_POLICY`] have no such right.
 fn base(family: Family, dns: Option<SocketAddr>) -> String {
     let table = name(family);
     let ip = nft::prefix(family);
@@ -114,12 +115,18 @@ fn base(family: Family, dns: Option<SocketAddr>) -> String {
         r"table {table} {{
     map from-pods {{ type {address} : verdict; }}
     map to-pods {{ type {address} : verdict; }}
+    map from-copies {{ type {address} : verdict; }}
     set itself {{ type {address} . {address}; }}
     chain egress {{
         type filter hook forward priority -100; policy accept;
         ct state established,related accept{link}{judged}
         {ip} saddr . {ip} daddr @itself accept
         {ip} saddr vmap @from-pods
+    }}
+    chain egress-to-node {{
+        type filter hook input priority -99; policy accept;
+        ct state established,related accept{link}{judged}
+        {ip} saddr vmap @from-copies
     }}
     chain ingress {{
         type filter hook forward priority -99; policy accept;

@@ -34,7 +34,7 @@ const DELETION_LIMIT: Duration = Duration::from_secs(120);
 /// When a missing object is created.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CreationStage {
-    /// Definitions, the namespace, classes and volumes.
+    /// Definitions, the namespace, classes, volumes, and the policy of a copy.
     BeforeData,
     /// Pods would fail without these, or make up their own.
     NeededByPods,
@@ -49,6 +49,8 @@ enum CreationStage {
 fn stage(object: &ImportedObject) -> CreationStage {
     let kind = built_in_kind(&object.body);
     match apply_order(kind) {
+        // The nodes must know it well before the first pod, and its failure must end the recovery.
+        _ if kind == "NetworkPolicy" && object.body.name() == network_policy::COPY_POLICY => CreationStage::BeforeData,
         order if order <= apply_order("PersistentVolume") => CreationStage::BeforeData,
         order if order <= apply_order("PersistentVolumeClaim") => CreationStage::NeededByPods,
         _ if kind.is_empty() || ObjectName::of(&object.body).is_workload() => CreationStage::WithPods,

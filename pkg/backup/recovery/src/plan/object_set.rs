@@ -76,11 +76,11 @@ fn remove_from_each(object: &mut Value, list: &str, field: &str) {
 pub struct ObjectSet(BTreeMap<ObjectName, Rc<SavedObject>>);
 
 impl ObjectSet {
-    /// Whether a plan can need the object.
+    /// Whether a plan can need the object. Nodes tell whether the policy of a copy would hold.
     fn takes(object: &Value) -> bool {
         let kind = built_in_kind(object);
         !(object.kind().is_empty()
-            || export::is_transient(kind)
+            || export::is_transient(kind) && kind != "Node"
             || kind == "Pod" && export::controller_of(object).is_some())
     }
 

@@ -73,11 +73,10 @@ fn neighbours(volume: &LocalVolume) -> [(Value, bool); 9] {
 }
 
 /// Whether the pods of a workload run, and would write to the original's directory or to its Service.
-fn reaches_original(workload: &Value) -> bool {
+fn reaches_original(workload: &Value, has_policy: bool) -> bool {
     let pod = &workload["spec"]["template"]["spec"];
     let has_path = pod.array_at("volumes").iter().any(|volume| volume["hostPath"].is_object());
-    let has_name = pod["containers"][0]["args"].to_string().contains(&format!("db.{NAMESPACE}"));
-    workload["spec"]["replicas"] != 0 && (has_path || has_name)
+    workload["spec"]["replicas"] != 0 && (has_path || !has_policy)
 }
 
 impl World {
@@ -146,11 +145,10 @@ impl World {
         }
     }
 
-    /// The application's objects. Its pod may also mount its directory from the host, or name its own Service.
+    /// The application's objects. Its pod may also mount its directory from the host.
     fn application(&mut self, volume: &LocalVolume) -> ObjectSet {
         let mut pod = match self.random.random_range(0..4) {
             0 => pod_mounting(&volume.path, false),
-            1 => json!({"volumes": [], "containers": [{"args": [format!("db.{NAMESPACE}")]}]}),
             _ => json!({"volumes": [], "containers": [{"args": [format!("db.{NAMESPACE}.svc:5432")]}]}),
         };
         pod["volumes"].as_array_mut().unwrap().push(json!({"persistentVolumeClaim": {"claimName": CLAIMS[0]}}));
@@ -159,6 +157,8 @@ impl World {
         objects.add("deployments", deployment(NAMESPACE, 1, &pod));
         let metadata = json!({"namespace": NAMESPACE, "name": "db"});
         objects.add("services", json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata}));
+        let metadata = json!({"name": "a", "labels": {network_policy::ENFORCED_LABEL: "true"}});
+        objects.add("nodes", json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata}));
         self.add_storage(&mut objects);
         objects
     }
@@ -171,7 +171,7 @@ impl World {
         goal.copy_into(TRIAL, &live, false).unwrap();
         let writes = WritePlan::of(&goal, &live).unwrap();
         let facts = ClusterFacts { backups: self.listing(), ..self.facts() };
-        let planned = DataPlan::of(&facts, &writes.data_request("1", false), &[]).operations.pop()?;
+        let planned = DataPlan::of(&facts, &writes.data_request(&goal, "1", false), &[]).operations.pop()?;
 
         let before = self.data_of(&original.name).cloned();
         let (volume, claim) = planned.target.unwrap();
@@ -184,7 +184,8 @@ impl World {
         let created = writes.objects(ObjectAction::Create).find(|it| it.body.kind() == "Deployment").unwrap();
         let workload = if self.bug == Some(PlantedBug::CopiesPodsUnchanged) { live.get(&name)? } else { &created.body };
         self.seen.insert(if workload["spec"]["replicas"] == 0 { COPY_IS_STOPPED } else { COPY_RUNS });
-        if reaches_original(workload) {
+        if reaches_original(workload, writes.objects(ObjectAction::Create).any(|it| it.body.kind() == "NetworkPolicy"))
+        {
             let write = self.next_id();
             self.machine(&original.node).live(&original.name)?.writes.push(write);
         }

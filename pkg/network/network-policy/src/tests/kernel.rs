@@ -48,7 +48,7 @@ pub struct Packet<'a> {
 impl Table {
     /// A table with only its fixed part.
     fn new() -> Self {
-        Self { sets: ["from-pods", "to-pods", "itself"].map(str::to_owned).into(), ..Self::default() }
+        Self { sets: ["from-pods", "to-pods", "from-copies", "itself"].map(str::to_owned).into(), ..Self::default() }
     }
 
     /// Applies a command. Panics where nft would refuse it.

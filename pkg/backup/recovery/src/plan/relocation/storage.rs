@@ -3,7 +3,7 @@
 use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
 use volume_binding::PROVISIONED_BY;
-use workload_needs::{PodVolume, Storage, pod_template, uses_claim};
+use workload_needs::{PodVolume, pod_template, uses_claim};
 
 use super::Relocation;
 use crate::plan::objects::{CLAIM, ObjectName, VOLUME, annotation};
@@ -29,7 +29,10 @@ impl Relocation<'_> {
         }
 
         let claims = self.saved.within(self.from).filter(|(it, _)| it.kind == CLAIM && uses_claim(workload, &it.name));
-        for claim in claims.map(|(_, claim)| claim).chain(workload.array_at("spec/volumeClaimTemplates")) {
+        let ephemeral =
+            PodVolume::all(pod_template(workload)).filter_map(|it| it.spec.at("ephemeral/volumeClaimTemplate"));
+        let templates = workload.array_at("spec/volumeClaimTemplates").iter().chain(ephemeral);
+        for claim in claims.map(|(_, claim)| claim).chain(templates) {
             let hazard = self.free_volume_for(claim).or_else(|| self.fixed_directory_for(claim));
             hazards.extend(hazard.filter(|hazard| !hazards.contains(hazard)));
         }
@@ -38,19 +41,9 @@ impl Relocation<'_> {
 
     /// A new PVC without a backup binds to any free PersistentVolume of its class, which may have the original's path.
     fn free_volume_for(&self, claim: &Value) -> Option<String> {
-        let volumes = self.live.within("").filter(|(name, _)| name.kind == VOLUME).map(|(_, volume)| volume);
-        volumes.filter(|volume| self.can_bind(claim, volume)).find_map(|volume| {
-            if claim["spec"]["volumeName"] == volume.name() {
-                return Some(format!("its PVC could get the PersistentVolume {} of the original", volume.name()));
-            }
-            let user = self.users.beside_volume(volume)?;
-            Some(format!(
-                "its PVC could get the PersistentVolume {}, and write to {}, which {} uses",
-                volume.name(),
-                user.storage,
-                user.name
-            ))
-        })
+        let mut volumes = self.live.within("").filter(|(name, _)| name.kind == VOLUME).map(|(_, volume)| volume);
+        let free = volumes.find(|volume| self.can_bind(claim, volume))?;
+        Some(format!("its PVC could get the PersistentVolume {}, which may have the original's files", free.name()))
     }
 
     fn can_bind(&self, claim: &Value, volume: &Value) -> bool {
@@ -69,18 +62,5 @@ impl Relocation<'_> {
         let lower = pattern.to_lowercase();
         let is_unique = ["namespace", "pvname", "pv.metadata.name"].iter().any(|part| lower.contains(part));
         (!is_unique).then(|| format!("{name} would give its PVC the directory of the original's, {pattern}"))
-    }
-}
-
-/// An operator passes the volumes in its resource on to its pods, with mounts that only it knows.
-pub(super) fn in_custom_resource(value: &Value) -> Option<String> {
-    match value {
-        Value::Array(items) => items.iter().find_map(in_custom_resource),
-        Value::Object(fields) => fields.iter().find_map(|(key, field)| {
-            let is_volume = ["hostPath", "nfs", "iscsi"].contains(&key.as_str()) && field["readOnly"] != true;
-            let storage = is_volume.then(|| Storage::of(&serde_json::json!({key: field}))).flatten();
-            storage.map(|storage| format!("its pods would write to {storage}")).or_else(|| in_custom_resource(field))
-        }),
-        _ => None,
     }
 }

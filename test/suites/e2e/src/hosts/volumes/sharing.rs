@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
+use super::recover_output::RecoverOutput;
 use super::recovery::Administrator;
 use super::{lean_hosts, refused};
 use crate::helm::Helm;
@@ -48,7 +49,9 @@ spec:
         env:
         - {name: NS, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
         - {name: DB_HOST, value: "db.{{ .Release.Namespace }}.svc.cluster.local"}
-        command: [sh, -c, 'for i in $(seq 600); do echo $NS | nc -w2 $DB_HOST 5000; sleep 1; done']
+        - {name: NODE, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+        # The short name means the database beside it, and the long one always that of the original.
+        command: [sh, -c, 'httpd -p 5001 -h /etc; for i in $(seq 600); do for db in $DB_HOST db; do echo $NS | nc -w1 $db 5000; done; sleep 1; done']
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -60,6 +63,8 @@ spec:
 {apiVersion: v1, kind: Service, metadata: {name: db}, spec: {selector: {app: db}, ports: [{port: 5000}]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 5001}]}}
+---
+{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: open}, spec: {podSelector: {}, ingress: [{}], egress: [{}]}}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -228,16 +233,32 @@ fn release(cluster: &Cluster<'_>) -> anyhow::Result<()> {
     server.coracle("backup now -n shop")?;
     admin.archived_moment(server)?;
 
-    let (is_done, said) = cluster.recover("-n shop release/shop --into trial")?;
+    let listed = RecoverOutput::attempt(server, "coracle recover -n shop release/shop --dry-run")?.rows()?;
+    let copy = format!("-n shop release/shop --version {}", listed.last().context("no backup is listed")?.id);
+    let (is_done, said) = cluster.recover(&format!("{copy} --into wiki"))?;
+    ensure!(!is_done && said.contains("choose another namespace"), "the policy cuts off other workloads: {said}");
+
+    let (is_done, said) = cluster.recover(&format!("{copy} --into trial"))?;
     ensure!(is_done, "{said}");
     has_writer("trial").context("the copy does not write to its own database")?;
     ensure!(k.run(&writers("shop"))?.trim() == "shop", "the copy has written to the original");
+    let visit = |namespace| {
+        let script = "timeout 3 wget -qO- --header Host:shop.example.com http://$NODE/hostname";
+        k.run(&format!("-n {namespace} exec deployment/web -- sh -c '{script}'"))
+    };
+    eventually(|| visit("shop"))?;
+    ensure!(visit("trial").is_err(), "the copy reaches the original through the gateway on its node");
     ensure!(k.run("-n trial get cronjob invoices -o jsonpath={.spec.suspend}")? == "true", "the CronJob is active");
     ensure!(k.run("-n trial get service web -o jsonpath={.spec.type}")? == "ClusterIP", "the copy has a load balancer");
     k.lacks("-n trial ingress/web")?;
-    require_said(&said, &["db.shop.svc", "cronjob/invoices is suspended", "gets no ingress/web", "shop.example.com"])?;
+    require_said(&said, &["cronjob/invoices is suspended", "gets no ingress/web"])?;
     let manifest = helm.run("get manifest -n trial shop")?;
-    ensure!(!manifest.contains("Ingress") && !manifest.contains("shop.svc"), "Helm disagrees: {manifest}");
+    ensure!(!manifest.contains("Ingress") && !manifest.contains("egress"), "Helm disagrees: {manifest}");
+
+    let opening = said.split('`').find(|part| part.contains("delete networkpolicy")).context("no step opens it")?;
+    k.run(opening.trim_start_matches("kubectl "))?;
+    eventually(|| visit("trial"))?;
+    eventually(|| require_said(&k.run(&writers("shop"))?, &["trial"]))?;
 
     helm.run("uninstall shop")?;
     let (is_done, said) = cluster.recover("-n shop release/shop")?;
