@@ -26,6 +26,11 @@ pub fn restore_command(claim: &ObjectKey, id: &str) -> String {
     format!("coracle recover -n {} pvc/{} --version {id}", claim.namespace, claim.name)
 }
 
+/// Gives up the recovery of a namespace, and rolls its operations back.
+pub fn cancel_command(namespace: &str) -> String {
+    format!("coracle recover -n {namespace} --version current")
+}
+
 /// The remedy wherever a person has to choose.
 pub fn choice(claim: &ObjectKey) -> String {
     format!("`{}` lists its versions, and `{}` takes one", list_command(claim), restore_command(claim, "ID"))
@@ -47,9 +52,9 @@ pub fn went_back(volumes: &[&LocalVolume]) -> Option<String> {
     let findings = volumes.iter().map(describe).collect::<Option<Vec<_>>>()?.join("; ");
     let first = volumes.first()?;
     Some(format!(
-        "the disk of {node} has gone back in time, so pods wait: {findings}. `coracle recover` takes the newer data, and \
-         `coracle volume choose {} --node {node}` keeps the older data of one PVC",
-        arguments(first),
+        "the disk of {node} has gone back in time, so pods wait: {findings}. `coracle recover` takes the newer data. \
+         To keep the older data of one PVC, {}",
+        choice(&first.claim),
         node = first.node
     ))
 }
@@ -75,12 +80,7 @@ pub fn fault(volume: &LocalVolume) -> Option<(&'static str, String)> {
         }
         DataFault::Doubled(rivals) => {
             let nodes = list([node].into_iter().chain(rivals.iter().filter(|rival| *rival != node)));
-            let text = format!(
-                "it has two versions, in {} on {nodes}; {}, as does `coracle volume choose {} --node NODE`",
-                volume.path,
-                choice(&volume.claim),
-                arguments(volume)
-            );
+            let text = format!("it has two versions, in {} on {nodes}; {}", volume.path, choice(&volume.claim));
             (TWO_VERSIONS, text)
         }
     })
@@ -110,15 +110,21 @@ fn doubt(volume: &LocalVolume) -> Option<(&'static str, String)> {
 }
 
 /// The text for a claim that began empty, although an earlier claim of its name has a backup.
-pub fn earlier_backup(volume: &LocalVolume) -> Option<String> {
+///
+/// `application` is a name such as `release/wiki`. Its recovery also brings back the objects that fit the data, such as a
+/// password. Without it, the text sends the user to the list that has this name.
+pub fn earlier_backup(volume: &LocalVolume, application: Option<&str>) -> Option<String> {
     let Beginning::Blank { time, .. } = &volume.record.beginning else { return None };
     let backup =
         if *time == Timestamp::UNIX_EPOCH { "that does not open".to_owned() } else { format!("of {}", format(*time)) };
-    let claim = arguments(volume);
+    let remedy = match application {
+        Some(name) => format!("`coracle recover -n {} {name}` brings that data back", volume.claim.namespace),
+        None => "`coracle recover` says how to get that data back".to_owned(),
+    };
     Some(format!(
-        "it began empty, and an earlier PVC of this name has a backup {backup}; {}; \
-         `coracle volume acknowledge {claim}` keeps the PVC as it is",
-        choice(&volume.claim)
+        "it began empty, and an earlier PVC of this name has a backup {backup}; {remedy}, and \
+         `coracle volume acknowledge {}` keeps the PVC as it is",
+        arguments(volume)
     ))
 }
 
@@ -133,7 +139,7 @@ pub fn open_search(volume: &LocalVolume) -> Option<(&'static str, &'static str, 
 /// The type, the reason and the message of each condition that is true.
 pub fn conditions(volume: &LocalVolume) -> Vec<(&'static str, &'static str, String)> {
     let doubt = doubt(volume).map(|(reason, text)| (DATA_IN_DOUBT, reason, text));
-    let earlier = earlier_backup(volume).map(|text| (BACKUP_AVAILABLE, "BeganEmpty", text));
+    let earlier = earlier_backup(volume, None).map(|text| (BACKUP_AVAILABLE, "BeganEmpty", text));
     let restored = volume.record.restored.clone().map(|text| (RESTORED, "DataReplaced", text));
     [doubt, earlier, restored].into_iter().flatten().collect()
 }

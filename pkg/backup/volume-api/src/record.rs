@@ -230,6 +230,12 @@ pub enum Beginning {
     Blank { volume: String, time: Timestamp },
 }
 
+impl Beginning {
+    pub fn is_blank(&self) -> bool {
+        matches!(self, Self::Blank { .. })
+    }
+}
+
 /// The node of a volume with a standby copy is lost.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NodeLoss {

@@ -91,7 +91,8 @@ fn backup_problem(volume: &LocalVolume, now: Timestamp) -> Option<String> {
     if state.has_old_destination {
         return Some(format!("it has no backup for the new bucket or recovery key yet; {advice}"));
     }
-    if lacks_backup(volume) {
+    // A backup is no remedy for a volume that began empty by mistake.
+    if lacks_backup(volume) && !volume.record.beginning.is_blank() {
         return Some(format!("it is without a backup; {advice}"));
     }
 

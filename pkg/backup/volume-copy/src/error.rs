@@ -51,7 +51,7 @@ pub enum Error {
     Damaged(String),
     #[error("the copy {LOST_DATA} {}", name_some(.0))]
     LostFiles(Vec<PathBuf>),
-    #[error("the backup {LOST_DATA} {}; `coracle backup ls` lists the earlier ones for `coracle recover`, and `coracle volume restore` with --salvage takes the other files", name_some(.0))]
+    #[error("the backup {LOST_DATA} {}; `coracle backup ls` lists the earlier ones for `coracle recover`, whose --salvage takes the other files", name_some(.0))]
     PartlyLost(Vec<PathBuf>),
     #[error("{DAMAGED}: its list of files is lost")]
     NoListOfFiles,

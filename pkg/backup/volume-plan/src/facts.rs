@@ -33,6 +33,9 @@ pub struct ClusterFacts {
     pub backups: BackupListing,
     /// By claim.
     pub misfits: BTreeMap<ObjectKey, Misfits>,
+    /// The name under which `coracle recover` knows the user of a claim, such as `release/wiki`. Only a survey reads it, and
+    /// only for the namespaces in which a volume began empty.
+    pub applications: BTreeMap<ObjectKey, String>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -64,6 +64,7 @@ pub fn is_fallback(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
     let is_successor = |other: &LocalVolume| {
         other.claim == volume.claim
             && other.is_bound()
+            && !other.record.beginning.is_blank()
             && (other.record.restored.is_some() || other.record.backup.last.is_some())
     };
     let is_real = |entry: &&BackupEntry| {

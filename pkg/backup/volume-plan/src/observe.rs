@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec};
-use kube::api::ListParams;
+use kube::api::{ListParams, ObjectMeta};
 use serde_json::Value;
 use volume_api::inventory::{self, InventoryError, InventoryRequest};
 use volume_api::timelines::TimelineLabel;
@@ -20,6 +20,7 @@ use crate::hand_written::recognize;
 
 /// The number of nodes that are asked at a time.
 const PARALLEL_REPORTS: usize = 64;
+const HELM_RELEASE: &str = "meta.helm.sh/release-name";
 
 /// Reads all volumes and the reports of all nodes, and the claims and their users in one namespace or in all.
 pub fn read<'a>(client: &'a Client, namespace: Option<&'a str>) -> BoxFuture<'a, kube::Result<ClusterFacts>> {
@@ -135,12 +136,53 @@ fn ask_nodes<'a>(
 /// The claims that the workloads of a namespace would give to one pod.
 pub fn read_workloads<'a>(client: &'a Client, namespace: &'a str) -> BoxFuture<'a, kube::Result<Vec<ClaimUser>>> {
     Box::pin(async move {
-        let all = ListParams::default();
-        let claims = scoped(client, Some(namespace)).list(&all).await?.items;
-        let sets = scoped(client, Some(namespace)).list(&all).await?.items;
-        let deployments = scoped(client, Some(namespace)).list(&all).await?.items;
+        let Workloads { claims, sets, deployments } = Workloads::read(client, namespace).await?;
         Ok(users(&claims, &[], &sets, &deployments))
     })
+}
+
+/// The objects of one namespace that tell which workload uses which claim.
+pub(crate) struct Workloads {
+    claims: Vec<PersistentVolumeClaim>,
+    sets: Vec<StatefulSet>,
+    deployments: Vec<Deployment>,
+}
+
+impl Workloads {
+    pub async fn read(client: &Client, namespace: &str) -> kube::Result<Self> {
+        let all = ListParams::default();
+        Ok(Self {
+            claims: scoped(client, Some(namespace)).list(&all).await?.items,
+            sets: scoped(client, Some(namespace)).list(&all).await?.items,
+            deployments: scoped(client, Some(namespace)).list(&all).await?.items,
+        })
+    }
+
+    /// Each claim that a workload uses, with the name of that workload's release, or else its own.
+    pub fn applications(&self) -> Vec<(ObjectKey, String)> {
+        let of_sets = self.sets.iter().map(|set| {
+            let claims = set_users(set, &self.claims).into_iter().flat_map(|user| user.claims).collect();
+            ("statefulset", &set.metadata, claims)
+        });
+        let of_deployments = self
+            .deployments
+            .iter()
+            .map(|it| ("deployment", &it.metadata, named_claims(it.spec.template.spec.as_ref())));
+
+        let mut all = Vec::new();
+        for (kind, metadata, claims) in of_deployments.chain(of_sets) {
+            let namespace = metadata.namespace.as_deref().unwrap_or_default();
+            all.extend(claims.iter().map(|claim| (ObjectKey::new(namespace, claim), application_of(kind, metadata))));
+        }
+        all
+    }
+}
+
+fn application_of(kind: &str, workload: &ObjectMeta) -> String {
+    match workload.annotations.as_ref().and_then(|all| all.get(HELM_RELEASE)) {
+        Some(release) => format!("release/{release}"),
+        None => format!("{kind}/{}", workload.name.as_deref().unwrap_or_default()),
+    }
 }
 
 fn named_claims(spec: Option<&PodSpec>) -> Vec<String> {
@@ -197,4 +239,34 @@ fn set_users(set: &StatefulSet, claims: &[PersistentVolumeClaim]) -> Vec<ClaimUs
         }
     }
     by_ordinal.into_values().chain([shared]).map(user).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_claim_belongs_to_the_release_of_its_workload_or_else_to_the_workload() {
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "uploads"}}]);
+        let workloads = Workloads {
+            claims: from_value(json!([{"metadata": {"namespace": "shop", "name": "wal-db-0"}}])).unwrap(),
+            sets: from_value(json!([{
+                "metadata": {"namespace": "shop", "name": "db", "annotations": {HELM_RELEASE: "wiki"}},
+                "spec": {"volumeClaimTemplates": [{"metadata": {"name": "wal"}}]},
+            }]))
+            .unwrap(),
+            deployments: from_value(json!([{
+                "metadata": {"namespace": "shop", "name": "web"},
+                "spec": {"template": {"spec": {"containers": [], "volumes": volumes}}},
+            }]))
+            .unwrap(),
+        };
+        let expected = [("uploads", "deployment/web"), ("wal-db-0", "release/wiki")];
+        assert_eq!(
+            workloads.applications(),
+            expected.map(|(claim, name)| (ObjectKey::new("shop", claim), name.into()))
+        );
+    }
 }

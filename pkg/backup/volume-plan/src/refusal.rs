@@ -3,11 +3,10 @@
 use std::fmt;
 
 use client::ObjectKey;
-use volume_api::data_report::{choice, list_command};
+use volume_api::data_report::{cancel_command, choice, list_command};
 use workload_needs::{Storage, UserName};
 
-/// The texts name the flags of `coracle volume`. The fields of a VolumeOperation have the same names, and it needs none
-/// for `--together`.
+/// The texts name only the flags of `coracle recover`. The fields of a VolumeOperation have the same names.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("there is no PVC {0}; -n names its namespace")]
@@ -28,13 +27,11 @@ pub enum Refusal {
     NameTaken(ObjectKey),
     #[error("{0} is an ephemeral volume, which ends with its pod")]
     Ephemeral(ObjectKey),
-    #[error("the operation {1} on {0} is under way; wait for it, or run `coracle volume cancel -n {namespace} {name}`", namespace = .0.namespace, name = .0.name)]
+    #[error("the operation {1} on {0} is under way; wait for it, or run `{cancel}`", cancel = cancel_command(&.0.namespace))]
     Busy(ObjectKey, String),
     #[error("{0}")]
     Shared(Box<SharedDirectory>),
-    #[error(
-        "the volumes {0} and {1} would share a directory on {2}; `coracle volume restore` with --node takes another node"
-    )]
+    #[error("the volumes {0} and {1} would share a directory on {2}; `coracle recover` with --node takes another node")]
     PathTaken(String, String, String),
     #[error("no controller would replace the pod {0}; delete it first")]
     BarePod(ObjectKey),
@@ -94,9 +91,7 @@ pub enum Refusal {
         "the pod also needs {0}, which has no standby copy on {1}; `coracle recover` takes the newest source of each PVC"
     )]
     PartnerWithoutStandby(ObjectKey, String),
-    #[error(
-        "the standby copy of {0} on {1} is newer than the backup; `coracle recover` takes that, and --replace the backup"
-    )]
+    #[error("the standby copy of {0} on {1} is newer than the backup; `coracle recover` takes that; {remedy}", remedy = choice(.0))]
     NewerStandby(ObjectKey, String),
     #[error("the newest copy of {0} is on {1}, which is out of reach; bring that node back, or delete its Node")]
     CopyOutOfReach(ObjectKey, String),
@@ -113,9 +108,9 @@ pub enum Refusal {
     NoBackupOfVolume(ObjectKey, String),
     #[error("the backups of {0} cannot be read: {1}")]
     Unreadable(ObjectKey, String),
-    #[error("{claim} has had unrelated volumes, first {} and then {}; {}, as does `coracle volume restore` with --from-volume", .volumes[0], .volumes[1], choice(.claim))]
-    SeveralVolumes { claim: ObjectKey, volumes: [String; 2] },
-    #[error("{0} began empty, and now has data, which only --replace sets aside for the backup of its earlier volume {1}; {remedy}", remedy = choice(.0))]
+    #[error(
+        "{0} began empty in place of its earlier volume {1}, and has data of its own by now; `coracle status` says how to get the earlier data back"
+    )]
     BeganBlank(ObjectKey, String),
     #[error(
         "the retained volume {1} has newer data of {0} than its backup; {remedy}", remedy = choice(.0)
@@ -164,10 +159,7 @@ impl fmt::Display for SharedDirectory {
         }
         if !is_move {
             let ObjectKey { namespace, name } = claim;
-            write!(
-                f,
-                ", or restore into a new PVC with `coracle volume restore -n {namespace} {name} --as {name}-old`"
-            )?;
+            write!(f, ", or restore into a new PVC with `coracle recover -n {namespace} pvc/{name} --as {name}-old`")?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Protects the other users of a directory. A restore or a move renames a volume's directory, and `volume prune` deletes
+//! Protects the other users of a directory. A restore or a move renames a volume's directory, and `backup delete` deletes
 //! it later, so whoever else keeps files there would lose them.
 
 use client::ObjectKey;

@@ -1,6 +1,6 @@
 //! Asks the nodes what their disks hold now. The records only have the controller's last look.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::{Api, Cached as _, Client};
@@ -54,6 +54,14 @@ pub async fn read_records(client: &Client) -> kube::Result<(ClusterFacts, Vec<St
     if facts.volumes.iter().any(|volume| volume.operation().is_some()) {
         // They only add the progress, and the user may lack the right to list them.
         facts.operations = running_operations(client).await.unwrap_or_default();
+    }
+
+    let blank = facts.volumes.iter().filter(|volume| volume.is_bound() && volume.record.beginning.is_blank());
+    for namespace in blank.map(|volume| &volume.claim.namespace).collect::<BTreeSet<_>>() {
+        // They only improve the advice, and the user may lack the right to list them.
+        if let Ok(workloads) = observe::Workloads::read(client, namespace).await {
+            facts.applications.extend(workloads.applications());
+        }
     }
 
     let nodes = match Api::<Node>::all(client.clone()).list(&ListParams::default()).await {
@@ -119,7 +127,8 @@ pub fn observed(facts: &ClusterFacts, volume: &LocalVolume) -> LocalVolume {
 
 /// Takes an [`observed`] volume.
 pub fn problems(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<String> {
-    let mut problems = report::problems(volume, facts.now);
+    let mut problems = Vec::from_iter(began_empty(facts, volume));
+    problems.extend(report::problems(volume, facts.now));
     if volume.is_bound() && volume.record.fault.is_none() && !facts.nodes.contains_key(&volume.node) {
         problems.push(format!(
             "PVC {}: its node {} no longer exists; `coracle recover` takes its newest copy",
@@ -128,6 +137,13 @@ pub fn problems(facts: &ClusterFacts, volume: &LocalVolume) -> Vec<String> {
     }
     problems.extend(volume.record.old_directories.iter().filter_map(|old| returned_writes(facts, volume, old)));
     problems
+}
+
+fn began_empty(facts: &ClusterFacts, volume: &LocalVolume) -> Option<String> {
+    let claim = &volume.claim;
+    let application = facts.applications.get(claim).cloned().unwrap_or_else(|| format!("pvc/{}", claim.name));
+    let text = data_report::earlier_backup(volume, Some(&application)).filter(|_| volume.is_bound())?;
+    Some(format!("PVC {claim}: {text}"))
 }
 
 /// Takes an [`observed`] volume.

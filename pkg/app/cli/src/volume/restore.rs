@@ -181,24 +181,6 @@ fn settle(
     let mut settled = Vec::new();
     while let Some(mut operation) = open.pop() {
         match &volume_plan::resolve(facts, operation.namespace(), &operation.spec) {
-            Err(refusal @ Refusal::SeveralVolumes { claim, volumes }) => {
-                let Some(volume) = ask_for_volume(facts, claim, volumes) else {
-                    tally.add_refusal(&operation, &refusal.to_string());
-                    continue;
-                };
-                let spec = OperationSpec {
-                    claims: vec![claim.name.to_string()],
-                    from_volume: Some(volume),
-                    ..operation.spec.clone()
-                };
-                let taken = volume_plan::with_partners(facts, &claim.namespace, &spec).concat();
-                settled.push(VolumeOperation::new(&claim.namespace, spec));
-
-                operation.spec.claims.retain(|name| !taken.contains(name));
-                if !operation.spec.claims.is_empty() {
-                    open.push(operation);
-                }
-            }
             Err(Refusal::NoBackup(claim) | Refusal::NoBackupInTime(claim)) if facts.claim(claim).is_none() => {
                 let limit = if operation.spec.time.is_some() { " up to that time" } else { "" };
                 tally.add_refusal(

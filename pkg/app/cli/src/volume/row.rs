@@ -41,7 +41,7 @@ fn state(facts: &ClusterFacts, volume: &LocalVolume) -> &'static str {
         None if facts.is_silent(&volume.node) => "node does not answer",
         None if record.writes_lost.is_some() => "writes were lost",
         None if !record.unheard.is_empty() => "may be outdated",
-        None if matches!(record.beginning, Beginning::Blank { .. }) => "began empty",
+        None if record.beginning.is_blank() => "began empty",
         None => "ready",
     }
 }
@@ -51,7 +51,7 @@ impl VolumeRow {
     pub fn of(facts: &ClusterFacts, volume: &LocalVolume) -> Self {
         let record = &volume.record;
         let operation = volume.operation_key().and_then(|key| facts.operation(&key));
-        let mut notes: Vec<_> = data_report::earlier_backup(volume).into_iter().collect();
+        let mut notes = Vec::new();
         let standby = record.standby.last.iter().map(|copy| ("standby copy", &copy.node));
         for (what, node) in [("data", &volume.node)].into_iter().chain(standby).filter(|it| facts.is_silent(it.1)) {
             notes.push(format!("its {what} was not checked, because node {node} does not answer"));
@@ -79,7 +79,7 @@ impl VolumeRow {
         if self.state != "busy" {
             return Some(work);
         }
-        Some(format!("{work}; `coracle volume cancel -n {namespace} {claim}` rolls it back"))
+        Some(format!("{work}; `{}` rolls it back", data_report::cancel_command(namespace)))
     }
 
     pub fn of_orphan(facts: &ClusterFacts, node: &str, held: &HeldData) -> Self {
@@ -124,6 +124,19 @@ mod tests {
     }
 
     #[test]
+    fn a_pvc_that_began_empty_is_the_one_problem_with_and_without_a_backup() {
+        let mut facts = facts(Some(vec![live()]), Vec::new());
+        facts.applications.insert(facts.volumes[0].claim.clone(), "release/wiki".into());
+        facts.volumes[0].record.beginning = Beginning::Blank { volume: "earlier".into(), time: facts.now };
+        facts.volumes[0].record.backup.is_expected = true;
+        for last in [None, Some(CompleteCopy::default())] {
+            facts.volumes[0].record.backup.last = last;
+            let [problem] = &row(&facts).problems[..] else { panic!("one problem") };
+            assert_eq!(problem.split('`').nth(1), Some("coracle recover -n shop release/wiki"));
+        }
+    }
+
+    #[test]
     fn only_an_operation_can_be_rolled_back() {
         let mut facts = facts(Some(vec![live()]), Vec::new());
         assert_eq!(row(&facts).describe_work(), None);
@@ -132,7 +145,7 @@ mod tests {
         assert_eq!(row(&facts).describe_work().unwrap(), "PVC shop/db: waiting for its backup");
 
         let busy = VolumeRow { state: "busy", ..row(&facts) };
-        assert!(busy.describe_work().unwrap().contains("`coracle volume cancel -n shop db`"));
+        assert!(busy.describe_work().unwrap().contains("`coracle recover -n shop --version current`"));
     }
 
     #[test]

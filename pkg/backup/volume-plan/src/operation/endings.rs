@@ -58,7 +58,7 @@ pub fn describe(facts: &ClusterFacts, operation: &VolumeOperation, plan: &ClaimP
             "it has no backup, and stays as it is".to_owned()
         }
         (DataSource::Unchanged, OperationAction::Restore) => {
-            "the volume has data, and stays as it is; --replace sets that aside, and --as creates a new PVC".to_owned()
+            "the volume has data, and stays as it is; `coracle recover` with --version sets that aside, and --as creates a new PVC".to_owned()
         }
         (DataSource::Unchanged, _) => format!("it is on {to} already"),
         (DataSource::Backup { time, .. }, _) => format!("Restored on {to} from the backup of {}", format(*time)),

@@ -220,7 +220,7 @@ fn check_again(
         if has_data(facts, volume) {
             return Err(failed(match plan.source {
                 DataSource::Standby { .. } => format!("node {from} has returned, with all writes"),
-                _ => format!("{}/{} has data now; --replace sets that aside", operation.namespace(), plan.claim),
+                _ => format!("{}/{} has data now, and stays as it is", operation.namespace(), plan.claim),
             }));
         }
     }

@@ -6,9 +6,10 @@ use volume_api::catalogue::{BackupEntry, BackupOrigin};
 use volume_api::counter::credible_times;
 use volume_api::record::Beginning;
 use volume_api::volume::LocalVolume;
-use volume_api::volume_operation::{OperationAction, OperationSpec};
+use volume_api::volume_operation::OperationSpec;
 
 use super::Refusal;
+use crate::disks::{self, DataVerdict};
 use crate::facts::ClusterFacts;
 
 /// `fromVolume` concerns the named claim, and not its partners.
@@ -43,10 +44,11 @@ pub fn candidates<'a>(facts: &'a ClusterFacts, claim: &ObjectKey, spec: &Operati
             && wanted_volume(claim, spec).is_none_or(|volume| entry.repository.volume == volume)
     };
     let mut all: Vec<_> = facts.backups.entries.iter().filter(is_allowed).collect();
+    all.sort_by_key(|entry| entry.counter());
     if spec.time.is_none() && spec.from_volume.is_none() {
         prefer(&mut all, &|entry| !entry.description.is_fallback);
+        pass_over_blank_volumes(facts, &mut all);
     }
-    all.sort_by_key(|entry| entry.counter());
     if let Some(limit) = spec.time {
         all.truncate(count_up_to(&all, limit, facts.now));
     }
@@ -63,12 +65,23 @@ pub fn is_whole(facts: &ClusterFacts, entry: &BackupEntry) -> bool {
 }
 
 /// The earlier volume of the claim, if the backup's volume began empty in its place and nobody has accepted that.
-fn passed_over<'a>(facts: &'a ClusterFacts, entry: &'a BackupEntry) -> Option<&'a str> {
-    let record = facts.volume(&entry.repository.volume).map(|volume| &volume.record);
-    let is_accepted = record.is_some_and(|it| it.beginning == Beginning::Settled && it.backup.last.is_some());
-    match &entry.description.beginning {
-        Beginning::Blank { volume, .. } if !is_accepted => Some(volume),
-        _ => None,
+fn displaced_by<'a>(facts: &ClusterFacts, entry: &'a BackupEntry) -> Option<&'a str> {
+    let Beginning::Blank { volume: earlier, .. } = &entry.description.beginning else { return None };
+    let counts = facts.volume(&entry.repository.volume).is_some_and(|volume| match volume.record.beginning {
+        // What a volume has lost with its disk returns from its own backups.
+        Beginning::Blank { .. } => volume.is_bound() && disks::verdict(facts, volume) != DataVerdict::Present,
+        _ => volume.record.backup.last.is_some(),
+    });
+    (!counts).then_some(earlier)
+}
+
+/// The backups of a volume that began empty hide none of the volume before it, which may have begun empty too.
+fn pass_over_blank_volumes(facts: &ClusterFacts, oldest_first: &mut Vec<&BackupEntry>) {
+    while let Some(&newest) = oldest_first.last()
+        && let Some(earlier) = displaced_by(facts, newest)
+        && oldest_first.iter().any(|entry| entry.repository.volume == earlier)
+    {
+        oldest_first.retain(|entry| entry.repository.volume != newest.repository.volume);
     }
 }
 
@@ -94,8 +107,7 @@ pub fn choose<'a>(
 ) -> Result<Option<&'a BackupEntry>, Refusal> {
     let own = facts.volume_of(claim).map(|volume| volume.name.as_str());
     let is_open = spec.time.is_none() && spec.from_volume.is_none();
-    let every = candidates(facts, claim, spec);
-    let mut all = every.clone();
+    let mut all = candidates(facts, claim, spec);
     prefer(&mut all, &|entry| entry.origin == BackupOrigin::Own);
     if is_open && let Some(volume) = facts.volume_of(claim) {
         prefer(&mut all, &|entry| !is_left_behind(volume, entry));
@@ -111,14 +123,5 @@ pub fn choose<'a>(
     if let Some((_, why)) = facts.backups.unreadable.iter().find(|(name, _)| name.claim == *claim && !is_certain) {
         return Err(Refusal::Unreadable(claim.clone(), why.clone()));
     }
-
-    let Some(newest) = all.last().copied() else { return Ok(None) };
-    let has_backups = |volume: &&str| every.iter().any(|entry| entry.repository.volume == *volume);
-    if is_open && let Some(earlier) = passed_over(facts, newest).filter(has_backups) {
-        // The recovery of a volume continues that volume.
-        let continued = all.iter().copied().rfind(|entry| is_own(entry) && spec.action == OperationAction::Recover);
-        let volumes = [earlier.to_owned(), newest.repository.volume.clone()];
-        return continued.map(Some).ok_or(Refusal::SeveralVolumes { claim: claim.clone(), volumes });
-    }
-    Ok(Some(newest))
+    Ok(all.last().copied())
 }

@@ -231,9 +231,10 @@ fn replacement(
         };
     }
 
-    // The volume is not lost, so its own backups have no precedence over those of an earlier one.
-    let restore = OperationSpec { action: OperationAction::Restore, ..spec.clone() };
-    match backup_for(facts, volume, original, &restore)? {
+    // If the earlier backups are gone, a recovery has nothing to offer to a volume that began empty.
+    let wants_earlier = earlier.is_some() && !is_restore && spec.time.is_none() && spec.from_volume.is_none();
+    let backup = backup_for(facts, volume, original, spec)?;
+    match backup.filter(|backup| !wants_earlier || backup.repository.volume != volume.name) {
         Some(backup) => Ok(source_of(backup)),
         None if is_restore && spec.claims.iter().any(|name| *name == original.name) => Err(no_backup(original, spec)),
         None => Ok(DataSource::Unchanged),

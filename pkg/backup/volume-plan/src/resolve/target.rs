@@ -97,13 +97,11 @@ fn surviving<'a>(
     let created = |volume: &LocalVolume| volume.object.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let retained = facts.volumes.iter().filter(|it| it.claim == *key && is_retained(facts, it) && is_wanted(&it.name));
     let Some(volume) = retained.max_by_key(|volume| created(volume)) else { return Ok(None) };
-    // The newest backup is later than any of the retained volume, whatever their times say.
-    let is_later = |entry: &BackupEntry| volume.record.backup.last.is_some() || Some(entry.time) > created(volume);
-    match newest {
-        Some(later) if wanted.is_none() && later.repository.volume != volume.name && is_later(later) => {
-            let volumes = [volume.name.clone(), later.repository.volume.clone()];
-            Err(Refusal::SeveralVolumes { claim: key.clone(), volumes })
-        }
-        _ => Ok(Some(RestoreTarget::Retained(volume))),
-    }
+    // The claim may have gone on with another volume, whose backup then has the newest data.
+    let is_later = |entry: &BackupEntry| match &volume.record.backup.last {
+        Some(last) => entry.counter() > last.counter(),
+        None => Some(entry.time) > created(volume),
+    };
+    let is_outdated = wanted.is_none() && newest.is_some_and(|it| it.repository.volume != volume.name && is_later(it));
+    Ok((!is_outdated).then_some(RestoreTarget::Retained(volume)))
 }

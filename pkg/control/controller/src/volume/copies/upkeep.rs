@@ -128,7 +128,7 @@ impl VolumeCopyController {
             if volume.record.beginning == Beginning::Unchecked {
                 volume.record.beginning = beginning.clone();
             }
-            data_report::earlier_backup(volume)
+            data_report::earlier_backup(volume, None)
         };
         if let Some(text) = self.update(name, settle).await? {
             self.tell(&volume, Warning, "BackupAvailable", &text);
