@@ -32,7 +32,6 @@ pub mod reset;
 mod restore;
 mod sandbox_trial;
 mod saved_settings;
-mod set_aside;
 pub mod settings;
 pub mod shared_settings;
 pub mod snapshot;

@@ -29,7 +29,7 @@ use self::review::review;
 use crate::local_service::LocalService;
 use crate::question::{ask, is_at_terminal};
 use crate::restore::{RestoreStepPrinter, restore_snapshot};
-use crate::{admin, local_server, set_aside};
+use crate::{admin, local_server};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// The resources of [`StoredObjects`], in the order of [`stored_objects`].
@@ -51,7 +51,6 @@ async fn reset_or_restore(options: &ServerOptions) -> anyhow::Result<()> {
         );
     }
     if let Some(file) = &options.reset.cluster_reset_restore_path {
-        set_aside::review_older(data_dir, "server", true)?;
         restore_snapshot(file, data_dir)?;
         durable::write_private(&flag, b"")?;
         return Ok(());
@@ -122,7 +121,6 @@ async fn review_running(
     };
 
     let dropped = review(others, stored_objects(&lists)?, snapshots, "Restart this server as the only one?")?;
-    set_aside::review_older(data_dir, "db", true)?;
     Ok(Some(dropped))
 }
 
@@ -152,14 +150,15 @@ fn review_stopped(data_dir: &Path, snapshots: &Path) -> anyhow::Result<Vec<Dropp
 
     let (store, damage) = restore::read_for_reset(data_dir)?;
     if let Some(damage) = &damage {
-        eprintln!("warning: {damage}. The reset keeps the rest. A backup or another server may have more.");
+        eprintln!(
+            "warning: the store is damaged: {damage}. The reset keeps the rest. A backup or another server may have more."
+        );
     }
     let mut dropped = Vec::new();
     if !store.others.is_empty() || damage.is_some() {
         let lists = RESOURCES.map(|resource| export::objects_of(&store.state, pki::SecretKeys::default(), resource));
         dropped = review(&store.others, stored_objects(&lists)?, snapshots, "Reset the cluster?")?;
     }
-    set_aside::review_older(data_dir, "db", true)?;
     Ok(dropped)
 }
 

@@ -20,9 +20,10 @@ use anyhow::{Context as _, anyhow, bail};
 use backup::directory::{self, ListedSnapshot};
 use backup::disk::SnapshotDisk;
 use backup::keeper::snapshot_directory;
+use backup::replaced;
 use client::{Client, raw};
 use config::joining::AdminOptions;
-use config::offsite::BucketOptions;
+use config::offsite::{BucketOptions, SourceOptions};
 use config::snapshots::{ListFormat, SnapshotArguments, SnapshotCommand, SnapshotDirectoryOptions};
 use futures::future::LocalBoxFuture;
 use futures::{Stream, StreamExt as _};
@@ -52,18 +53,19 @@ pub fn run(
             }
             SnapshotCommand::Restore { secrets_encryption_key_file: key_file, source } => {
                 let steps = RestoreStepPrinter::begin();
-                let mut found = source::read_and_warn(&source, &snapshots.directory()).await?;
+                let mut found =
+                    source::read_and_warn(&snapshots.locate(source.clone()), &snapshots.directory()).await?;
                 revocations::keep(&mut found, &source).await;
                 hand_written::note_backups(&mut found.archive, &source, snapshots.directory(), key_file, observer)
                     .await;
                 let SnapshotSource { path, archive, replaces } = found;
-                crate::set_aside::keep_source(&snapshots.0.data_dir, &path)?;
-                crate::set_aside::review_older(&snapshots.0.data_dir, "server", true)?;
                 restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
             }
             SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
                 let filter = &|key: &[u8]| export::needs_key(namespace.as_deref(), key);
-                let archive = source::read_part_and_warn(&source, &snapshots.directory(), filter).await?.archive;
+                let archive = source::read_part_and_warn(&snapshots.locate(source), &snapshots.directory(), filter)
+                    .await?
+                    .archive;
                 let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
                 let output = std::io::BufWriter::new(std::io::stdout().lock());
                 for note in export::export(&archive.state, keys, namespace.as_deref(), output)? {
@@ -91,6 +93,12 @@ impl ServerSnapshots {
 
     pub fn directory(&self) -> PathBuf {
         snapshot_directory(&self.0.data_dir, self.0.snapshot_dir.as_deref())
+    }
+
+    /// The options, with the path of a replaced store in place of its name.
+    pub fn locate(&self, mut source: SourceOptions) -> SourceOptions {
+        source.file = source.file.map(|word| replaced::find(&self.0.data_dir, &word).unwrap_or(word));
+        source
     }
 
     /// A client for the server, or `None` without a kubeconfig.
@@ -179,8 +187,8 @@ impl ServerSnapshots {
             Some(answer) if self.names_other_backups(&answer.directory) => directory::list(&self.directory())?,
             Some(answer) => answer.snapshots,
             // A new machine has only the bucket.
-            None if bucket.is_some() && !self.directory().exists() => Vec::new(),
-            None => directory::list(&self.offline_directory()?)?,
+            None if bucket.is_some() && !self.directory().exists() => replaced::list(&self.0.data_dir)?,
+            None => [replaced::list(&self.0.data_dir)?, directory::list(&self.offline_directory()?)?].concat(),
         };
         let in_bucket = async || {
             let Some(bucket) = &bucket else { return Ok(Vec::new()) };
@@ -216,7 +224,7 @@ impl ServerSnapshots {
             }
             directory::check_name(name)?;
             if self.request::<DeletedSnapshots>("DELETE", &snapshot_path(name), &Value::Null).await?.is_none() {
-                directory::delete(&self.offline_directory()?, name)?;
+                backup::keeper::delete(&self.0.data_dir, &self.offline_directory()?, name)?;
             }
             println!("snapshot {name:?} deleted");
         }

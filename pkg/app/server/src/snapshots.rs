@@ -34,7 +34,7 @@ fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
     SnapshotKeeper::new(keeper::SnapshotSource {
         storage,
         pki: context.pki.clone(),
-        token: options.common.data_dir.join("server/token"),
+        data_dir: options.common.data_dir.clone(),
         directory: keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
         disk: backup_disk::chosen_disk(options),
         node: context.node_name.clone(),
@@ -98,7 +98,8 @@ fn api_error(error: backup::Error) -> ApiError {
 #[async_trait]
 impl SnapshotService for SnapshotApi {
     async fn list(&self) -> ApiResult<SnapshotList> {
-        let listed = self.0.list().await.map_err(api_error)?;
+        let mut listed = self.0.list_replaced().await.map_err(api_error)?;
+        listed.extend(self.0.list().await.map_err(api_error)?);
         Ok(SnapshotList {
             node: self.0.node().to_owned(),
             cluster: self.0.storage().cluster_id(),

@@ -11,10 +11,10 @@ use component_base::{durable, files};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::age;
 use crate::archive::{self, ArchiveError, SnapshotContents, SnapshotHeader};
 use crate::error::Error;
 use crate::saving::SaveHandle;
+use crate::{age, replaced};
 
 /// The suffix of a snapshot that is being written. A crash may leave one.
 const PARTIAL: &str = ".partial";
@@ -34,6 +34,12 @@ pub struct ListedSnapshot {
 }
 
 impl ListedSnapshot {
+    /// Whether it is one of [`crate::replaced`].
+    pub fn is_replaced(&self) -> bool {
+        let time = self.name.strip_prefix(replaced::NAME).and_then(|rest| rest.strip_prefix('-'));
+        time.is_some_and(|time| time.parse::<u64>().is_ok())
+    }
+
     /// Whether this node saved it as `name`.
     pub fn is_of(&self, name: &str, node: &str) -> bool {
         self.name.strip_prefix(&format!("{name}-{node}-")).is_some_and(|time| time.parse::<u64>().is_ok())
@@ -59,7 +65,10 @@ pub fn save(
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(Error::io(directory))?;
     remove_partial(directory)?;
     let mut at = contents.header.created;
-    let named = |at: u64| format!("{name}-{}-{at}", contents.header.node);
+    let named = |at: u64| match contents.header.node.as_str() {
+        "" => format!("{name}-{at}"),
+        node => format!("{name}-{node}-{at}"),
+    };
     while directory.join(named(at)).exists() {
         at += 1;
     }
@@ -123,8 +132,15 @@ pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Error> {
     Ok(files::entries(directory)?.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
 }
 
-/// Lists the snapshots of a directory, oldest first. Reads only their headers.
+/// Lists the snapshots that servers have saved in a directory, oldest first. Reads only their headers.
 pub fn list(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
+    let mut all = list_all(directory)?;
+    all.retain(|listed| !listed.is_replaced());
+    Ok(all)
+}
+
+/// Also lists the snapshots of replaced stores, which are no part of the cluster's present history.
+pub(crate) fn list_all(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
     let mut all = Vec::new();
     for name in names(directory)? {
         if !name.starts_with('.') && is_file(&directory.join(&name))? {
@@ -163,7 +179,7 @@ pub fn time_of(name: &str) -> Option<u64> {
 /// Deletes a snapshot.
 pub fn delete(directory: &Path, name: &str) -> Result<(), Error> {
     check_name(name)?;
-    if !list(directory)?.iter().any(|listed| listed.name == name) {
+    if !list_all(directory)?.iter().any(|listed| listed.name == name) {
         return Err(Error::NotFound { name: name.to_owned(), directory: directory.to_owned() });
     }
     let path = directory.join(name);

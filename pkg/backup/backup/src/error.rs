@@ -40,9 +40,9 @@ pub enum Error {
     /// Other servers run, so this one cannot be made the only one.
     #[error("other servers of the cluster are running: {0}; stop them first, or their new changes will be lost")]
     Running(String),
-    /// The directory is no snapshot, and nothing that a server has set aside.
+    /// The directory has neither snapshots nor the store of a server.
     #[error(
-        "{} has no store of a cluster and no snapshots; give a snapshot, a directory such as server-old-1, or that of the \
+        "{} has no store of a cluster and no snapshots; give a snapshot, or the directory of the \
          backups, whose disk must be mounted",
         .0.display()
     )]
@@ -54,11 +54,11 @@ pub enum Error {
         path = .0.display()
     )]
     NotMounted(PathBuf),
-    /// Only the store was set aside, and the server beside it belongs to another cluster by now.
-    #[error("{} lacks the keys of its cluster; move it into the server-old-* directory of that cluster", .0.display())]
+    /// No directory around the store has the keys of its cluster.
+    #[error("{} lacks the keys of its cluster; move it into a copy of that cluster's directory `server`", .0.display())]
     NoKeys(PathBuf),
     /// The directory for a drill has files.
-    #[error("{} is not empty; a drill needs a new directory", .0.display())]
+    #[error("{} is not empty; the test needs a new directory", .0.display())]
     NotEmpty(PathBuf),
     /// The running store refused a write.
     #[error("cannot record the cluster's lineage: {0}")]

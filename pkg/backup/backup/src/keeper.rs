@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::health::BackupHealth;
 use crate::saving::SaveHandle;
 use crate::timeline::StoreTimeline;
-use crate::{outbox, restore};
+use crate::{outbox, replaced, restore};
 
 /// Why this server's state is not worth saving.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,12 +54,19 @@ pub fn snapshot_directory(data_dir: &Path, configured: Option<&Path>) -> PathBuf
     configured.map_or_else(|| data_dir.join("snapshots"), Path::to_owned)
 }
 
+/// Deletes the snapshot `name`, which is in the server's `directory` or is that of a replaced store.
+pub fn delete(data_dir: &Path, directory: &Path, name: &str) -> Result<(), Error> {
+    match replaced::find(data_dir, Path::new(name)) {
+        Some(_) => directory::delete(&snapshot_directory(data_dir, None), name),
+        None => directory::delete(directory, name),
+    }
+}
+
 /// The server whose snapshots are kept.
 pub struct SnapshotSource {
     pub storage: Storage,
     pub pki: Pki,
-    /// The file with the server token.
-    pub token: PathBuf,
+    pub data_dir: PathBuf,
     /// The directory for snapshots.
     pub directory: PathBuf,
     /// Only if the user has chosen that directory.
@@ -233,10 +240,15 @@ impl SnapshotKeeper {
         self.blocking(|source| directory::list(&source.directory)).await
     }
 
+    /// Lists the snapshots of the stores that were replaced on this machine.
+    pub async fn list_replaced(&self) -> Result<Vec<ListedSnapshot>, Error> {
+        self.blocking(|source| replaced::list(&source.data_dir)).await
+    }
+
     /// Deletes the snapshot `name`.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let name = name.to_owned();
-        self.blocking(move |source| directory::delete(&source.directory, &name)).await
+        self.blocking(move |source| delete(&source.data_dir, &source.directory, &name)).await
     }
 
     /// Deletes the oldest snapshots whose name begins with `name` until `keep` are left. Returns the deleted ones.
@@ -267,7 +279,8 @@ impl SnapshotKeeper {
 impl SnapshotSource {
     fn files(&self) -> Result<Files, Error> {
         let mut files = self.pki.shared_files();
-        let token = std::fs::read_to_string(&self.token).map_err(Error::io(&self.token))?;
+        let path = self.data_dir.join("server").join(restore::TOKEN);
+        let token = std::fs::read_to_string(&path).map_err(Error::io(&path))?;
         files.push((restore::TOKEN.to_owned(), token));
         Ok(files)
     }

@@ -6,7 +6,8 @@
 //! it is a new cluster (see [`raft::offline`]). Its revisions continue far beyond the old ones ([`revision`]), so that
 //! no client confuses the two histories.
 //!
-//! Nothing is overwritten: one atomic step moves the old directory aside and the new one into its place.
+//! Nothing is overwritten: one atomic step moves the old directory aside and the new one into its place. The old one
+//! then becomes a snapshot ([`replaced`]).
 //!
 //! It must not know HTTP, flags, or what an object means. Start reading at [`archive`], then [`directory`] and
 //! [`restore`]; [`keeper`] saves the snapshots of a running server, and [`replay`] moves one on to a later moment.
@@ -20,11 +21,11 @@ mod error;
 pub mod health;
 pub mod keeper;
 pub mod mounted;
-pub mod old_store;
 mod outbox;
 mod place;
 pub mod presence;
 pub mod rehearsal;
+pub mod replaced;
 pub mod replay;
 pub mod restore;
 pub mod revision;

@@ -1,5 +1,4 @@
-//! Replaces a directory and keeps the old one. Only the newest old directory is kept, readable by root alone, since it holds
-//! keys.
+//! Replaces a directory, and moves the old one aside. Only root can read that, since it holds keys.
 
 use std::fs;
 use std::io;
@@ -11,24 +10,15 @@ use component_base::durable::{self, sync};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
+use crate::replaced::KEPT;
 use crate::{Error, mounted};
 
-/// An old directory that was moved aside.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplacedDataDir {
-    /// Its new location.
-    pub path: PathBuf,
-    /// Older directories that were removed, as only the newest is kept.
-    pub removed: Vec<PathBuf>,
-}
-
-/// Moves `new` to `current`. If `current` exists, it moves to `current-old-<now>`, and older directories of that kind are
-/// removed. If it is `unused`, it is removed instead. After a power failure, `current` is either the old or the new
-/// directory.
+/// Moves `new` to `current`. If `current` exists, it moves to `current-old-<now>`, which is returned. After a power failure,
+/// `current` is either the old or the new directory.
 ///
 /// On file systems that cannot exchange two directories, `current` may be missing after a power failure while `new` is
 /// complete.
-pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> Result<Option<ReplacedDataDir>, Error> {
+pub(crate) fn take_place(new: &Path, current: &Path, now: u64) -> Result<Option<PathBuf>, Error> {
     let parent = current.parent().unwrap_or(Path::new("/"));
     sync_tree(new).map_err(Error::io(new))?;
     if !current.exists() {
@@ -37,9 +27,9 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
         return Ok(None);
     }
     if mounted::stays_in_place(current).map_err(Error::io(current))? {
-        let aside = if unused || mounted::is_vacant(current) { None } else { Some(copy_aside(current, now)?) };
+        let aside = if mounted::is_vacant(current) { None } else { Some(copy_aside(current, now)?) };
         mounted::replace(new, current).map_err(Error::io(current))?;
-        return aside.map(|aside| keep_alone(current, aside)).transpose();
+        return aside.map(make_private).transpose();
     }
 
     let aside = free_name(current, now);
@@ -58,26 +48,22 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
         }
     }
     sync(parent).map_err(Error::io(parent))?;
-    if unused {
-        remove_tree(&aside).map_err(Error::io(&aside))?;
-        return Ok(None);
-    }
-    keep_alone(current, aside).map(Some)
+    make_private(aside).map(Some)
 }
 
-/// Moves a directory to a free name beside it, and removes older ones that were kept.
-pub(crate) fn move_aside(current: &Path, now: u64) -> Result<ReplacedDataDir, Error> {
+/// Moves a directory to a free name beside it.
+pub(crate) fn move_aside(current: &Path, now: u64) -> Result<PathBuf, Error> {
     if mounted::stays_in_place(current).map_err(Error::io(current))? {
         let aside = copy_aside(current, now)?;
         mounted::vacate(current).map_err(Error::io(current))?;
-        return keep_alone(current, aside);
+        return make_private(aside);
     }
 
     let aside = free_name(current, now);
     fs::rename(current, &aside).map_err(Error::io(current))?;
     let parent = current.parent().unwrap_or(Path::new("/"));
     sync(parent).map_err(Error::io(parent))?;
-    keep_alone(current, aside)
+    make_private(aside)
 }
 
 /// Only a complete copy gets the name of an old directory.
@@ -91,23 +77,9 @@ fn copy_aside(current: &Path, now: u64) -> Result<PathBuf, Error> {
     Ok(aside)
 }
 
-/// The old directories of `current`, oldest first.
-pub(crate) fn kept(current: &Path) -> Vec<PathBuf> {
-    let prefix = format!("{}-old-", name(current));
-    let number = |path: &PathBuf| name(path).strip_prefix(&prefix)?.parse::<u64>().ok();
-    let entries = current.parent().and_then(|parent| fs::read_dir(parent).ok()).into_iter().flatten().flatten();
-    let mut kept: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| number(path).is_some()).collect();
-    kept.sort_by_key(number);
-    kept
-}
-
-fn keep_alone(current: &Path, path: PathBuf) -> Result<ReplacedDataDir, Error> {
+fn make_private(path: PathBuf) -> Result<PathBuf, Error> {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).map_err(Error::io(&path))?;
-    let mut removed = kept(current);
-    removed.retain(|other| *other != path);
-    // The replacement is done, so a failure here is no error. Directories that remain are logged at the next start.
-    removed.retain(|other| remove_tree(other).is_ok());
-    Ok(ReplacedDataDir { path, removed })
+    Ok(path)
 }
 
 fn name(path: &Path) -> String {
@@ -117,7 +89,8 @@ fn name(path: &Path) -> String {
 fn free_name(current: &Path, now: u64) -> PathBuf {
     let named = |at: u64| current.with_file_name(format!("{}-old-{at}", name(current)));
     let mut at = now;
-    while named(at).exists() {
+    // A directory that stays for good gets an extension, and must not meet an older one there.
+    while named(at).exists() || named(at).with_extension(KEPT).exists() {
         at += 1;
     }
     named(at)
@@ -151,7 +124,7 @@ mod tests {
             fs::write(at(file), file).unwrap();
         }
 
-        take_place(&at("server.new"), &at("server"), 1, false).unwrap();
+        take_place(&at("server.new"), &at("server"), 1).unwrap();
         assert!(at("server/db/new").exists() && at("server-old-1/db/old").exists() && !at("server/db/old").exists());
 
         fs::write(at("server/db/LOCK"), "").unwrap();
@@ -161,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_old_directory_is_kept() {
+    fn every_old_directory_gets_a_name_of_its_own() {
         let root = tempfile::tempdir().unwrap();
         let new = root.path().join("server.new");
         let current = root.path().join("server");
@@ -170,27 +143,15 @@ mod tests {
             fs::write(new.join("token"), text).unwrap();
         };
         put("1");
-        assert_eq!(take_place(&new, &current, 7, false).unwrap(), None);
-        let aside = |path: &str, removed: &[&str]| ReplacedDataDir {
-            path: root.path().join(path),
-            removed: removed.iter().map(|removed| root.path().join(removed)).collect(),
-        };
-        for (text, expected) in [("2", aside("server-old-7", &[])), ("3", aside("server-old-8", &["server-old-7"]))] {
-            put(text);
-            assert_eq!(take_place(&new, &current, 7, false).unwrap(), Some(expected));
-            assert_eq!(fs::read_to_string(current.join("token")).unwrap(), text);
-        }
-        assert_eq!(fs::read_to_string(root.path().join("server-old-8/token")).unwrap(), "2");
-        put("4");
-        assert_eq!(take_place(&new, &current, 8, true).unwrap(), None, "nobody has used what was there");
-        assert_eq!(fs::read_to_string(root.path().join("server-old-8/token")).unwrap(), "2");
-        for mine in ["server-old-", "server-old-x", "server-older", "db-old-1"] {
-            fs::create_dir(root.path().join(mine)).unwrap();
-        }
-        assert_eq!(move_aside(&current, 8).unwrap(), aside("server-old-9", &["server-old-8"]));
+        assert_eq!(take_place(&new, &current, 7).unwrap(), None);
+        put("2");
+        assert_eq!(take_place(&new, &current, 7).unwrap(), Some(root.path().join("server-old-7")));
+        assert_eq!(move_aside(&current, 7).unwrap(), root.path().join("server-old-8"));
         assert!(!new.exists() && !current.exists());
-        let mode = fs::metadata(root.path().join("server-old-9")).unwrap().permissions().mode();
-        assert_eq!((mode & 0o777, fs::read_dir(root.path()).unwrap().count()), (0o700, 5));
-        assert_eq!(kept(&current), [root.path().join("server-old-9")]);
+        for (aside, text) in [("server-old-7", "1"), ("server-old-8", "2")] {
+            let aside = root.path().join(aside);
+            assert_eq!(fs::read_to_string(aside.join("token")).unwrap(), text);
+            assert_eq!(fs::metadata(aside).unwrap().permissions().mode() & 0o777, 0o700);
+        }
     }
 }

@@ -1,11 +1,11 @@
 //! Starts a new cluster from a snapshot, or from the data of one server.
 //!
 //! The new data is built in a directory beside the old one, and the two are exchanged in a single system call. The old
-//! directory is kept until the next exchange, so snapshots must lie outside of it. Other servers of the old cluster learn
-//! that it was replaced and stop; they join again with `--resync`.
+//! directory then becomes a snapshot. Other servers of the old cluster learn that it was replaced, and stop until they join
+//! again.
 
-use std::fs::{DirBuilder, File};
-use std::io::BufReader;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, BufReader};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -18,9 +18,9 @@ pub use raft::offline::PeerMember;
 
 use crate::archive::{self, ALL_KEYS, Archive, ArchiveError, KeyFilter};
 use crate::error::Error;
-pub use crate::place::ReplacedDataDir;
-use crate::place::{kept, move_aside, take_place};
+use crate::place::{move_aside, take_place};
 use crate::presence::Presence;
+use crate::replaced::{self, ReplacedStore};
 use crate::timeline::{self, ReplacedCluster, StoreTimeline, TimelineStart};
 use crate::{mounted, rehearsal, revision};
 
@@ -28,6 +28,8 @@ use crate::{mounted, rehearsal, revision};
 pub const TOKEN: &str = "token";
 /// The file in a server's directory with the settings of the snapshot, until the first start.
 pub const SETTINGS: &str = "settings.json";
+/// The directory in a restored server's directory with the settings, keys and IDs of the replaced one, until the first start.
+pub const BEFORE_RESTORE: &str = "before-restore";
 /// This file exists after a reset, until the server starts normally.
 pub const RESET_FLAG: &str = "reset-flag";
 
@@ -48,7 +50,7 @@ pub struct RestoreOutcome {
     /// The new cluster.
     pub owner: offline::StoreOwner,
     /// The old data, if there was any.
-    pub aside: Option<ReplacedDataDir>,
+    pub aside: Option<ReplacedStore>,
     /// After a reset, the names of the other servers.
     pub others: Vec<String>,
     /// After a reset, whether the server had not caught up with the others.
@@ -94,16 +96,32 @@ pub fn restore(
     let new = data_dir.join("server.new");
     remove_directory(&new)?;
     let built = build((path, archive), replaces, &new, now, done).and_then(|restored| {
-        // If an earlier restore was never started, its directory is removed, and the data from before it remains the one
-        // that is kept.
-        let aside = take_place(&new, &server, now, server.join(SETTINGS).exists())?;
-        Ok(RestoreOutcome { aside, ..restored })
+        // The replaced directory may be damaged, which must not prevent the restore.
+        if let Err(error) = hand_on_settings(&server, &new.join(BEFORE_RESTORE)) {
+            done(format!("could not keep the settings from after the snapshot ({error})"));
+        }
+        Ok((restored, take_place(&new, &server, now)?))
     });
     if built.is_err() {
         remove_directory(&new)?;
     }
     drop(held);
-    built
+    let (restored, aside) = built?;
+    Ok(RestoreOutcome { aside: aside.map(|aside| replaced::save_newest(data_dir, &aside)), ..restored })
+}
+
+/// Copies what the first start needs to keep the protections that were turned on after the snapshot. A restored server that
+/// has never started hands on what it has got itself.
+fn hand_on_settings(server: &Path, to: &Path) -> io::Result<()> {
+    let from = if server.join(SETTINGS).exists() { &server.join(BEFORE_RESTORE) } else { server };
+    if !from.join("cluster-settings").try_exists()? {
+        return Ok(());
+    }
+    mounted::copy_tree(&from.join("tls"), &to.join("tls"))?;
+    fs::create_dir(to.join("db"))?;
+    ["db/FORMAT", "cluster-settings"]
+        .into_iter()
+        .try_for_each(|file| fs::copy(from.join(file), to.join(file)).map(drop))
 }
 
 /// Locks the store in a server's directory, if it has one.
@@ -192,10 +210,13 @@ pub fn refuse_others(others: &[PeerMember]) -> Result<Vec<&PeerMember>, Error> {
 
 /// The store of a stopped server as a reset takes it. If its log has lost its end, this has the rest, and the damage.
 pub fn read_for_reset(data_dir: &Path) -> Result<(offline::OfflineStore, Option<String>), Error> {
-    let db = data_dir.join("server/db");
-    match offline::read(&db) {
+    read_or_salvage(&data_dir.join("server/db"))
+}
+
+pub(crate) fn read_or_salvage(db: &Path) -> Result<(offline::OfflineStore, Option<String>), Error> {
+    match offline::read(db) {
         Err(raft::OpenError::Corrupt { path, detail }) => {
-            Ok((offline::salvage(&db)?, Some(format!("{} is damaged: {detail}", path.display()))))
+            Ok((offline::salvage(db)?, Some(format!("{}: {detail}", path.display()))))
         }
         read => Ok((read?, None)),
     }
@@ -234,37 +255,30 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     remove_directory(&new)?;
     let before =
         StoreTimeline::in_state(found.owner.cluster.unwrap_or(0), found.owner.earlier.clone(), &found.state).ids();
-    let built = begin_anew(&new, &found.state, before, None, now).and_then(|restored| {
-        let aside = take_place(&new, &db, now, false)?;
-        let others = found.others.into_iter().map(|other| other.name).collect();
-        let learner = found.learner && !found.non_voting;
-        Ok(RestoreOutcome { aside, others, learner, is_salvaged: damage.is_some(), ..restored })
-    });
-    let restored = match built {
-        Ok(restored) => restored,
-        Err(error) => {
-            remove_directory(&new)?;
-            return Err(error);
-        }
-    };
+    let built = begin_anew(&new, &found.state, before, None, now)
+        .and_then(|restored| Ok((restored, take_place(&new, &db, now)?)));
+    if built.is_err() {
+        remove_directory(&new)?;
+    }
+    let (restored, aside) = built?;
     durable::write_private(&server.join(RESET_FLAG), b"")?;
     done(format!("wrote {} objects at revision {}", restored.objects, restored.revision));
-    Ok(restored)
+
+    let others = found.others.iter().map(|other| other.name.clone()).collect();
+    let learner = found.learner && !found.non_voting;
+    // This frees the lock of the old store, and its memory.
+    drop(found);
+    let aside = aside.map(|aside| replaced::save_newest(data_dir, &aside));
+    Ok(RestoreOutcome { aside, others, learner, is_salvaged: damage.is_some(), ..restored })
 }
 
-/// Moves a server's directory aside, so that the server can join its cluster again. The server must be stopped.
-pub fn set_aside(data_dir: &Path, now: u64) -> Result<ReplacedDataDir, Error> {
+/// Turns a server's directory into a snapshot, so that the server can join its cluster again. The server must be stopped.
+pub fn set_aside(data_dir: &Path, now: u64) -> Result<ReplacedStore, Error> {
     let server = data_dir.join("server");
     let held = lock_for_move(&server)?;
-    let aside = move_aside(&server, now);
+    let aside = move_aside(&server, now)?;
     drop(held);
-    aside
-}
-
-/// Old directories with keys and data that are still beside the server's.
-pub fn left_over(data_dir: &Path) -> Vec<PathBuf> {
-    let server = data_dir.join("server");
-    [kept(&server), kept(&server.join("db"))].concat()
+    Ok(replaced::save_newest(data_dir, &aside))
 }
 
 /// The directory of an interrupted restore, if the server's own directory is missing.

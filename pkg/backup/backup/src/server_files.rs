@@ -7,6 +7,7 @@ use std::path::Path;
 use component_base::durable;
 
 const OWN: &[&str] = &[
+    "before-restore",
     "cluster-settings",
     "cluster-settings-unset",
     "db",
@@ -26,10 +27,12 @@ const OWN_PREFIXES: [&str; 2] = ["db.", "db-old-"];
 /// Whether `path` lies directly in a server's directory, and Coracle has not written it.
 pub(crate) fn is_of_user(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let is_own = OWN.contains(&&*name)
-        || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        || durable::is_temporary(&name);
-    !is_own && path.parent().is_some_and(|parent| parent.ends_with("server"))
+    !is_own(&name) && path.parent().is_some_and(|parent| parent.ends_with("server"))
+}
+
+/// Whether Coracle writes a file of this name into a server's directory.
+pub(crate) fn is_own(name: &str) -> bool {
+    OWN.contains(&name) || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || durable::is_temporary(name)
 }
 
 /// Every server creates an empty directory for manifests.

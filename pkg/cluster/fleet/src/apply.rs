@@ -262,8 +262,9 @@ impl<'a> ApplyRun<'a> {
         }
         if *action == MachineAction::Rejoin {
             let aside = self.fleet.in_time(machine, login.call("set_aside", &[&facts.data_dir])).await?;
-            self.fleet
-                .tell(machine, format!("moved its data to {0}; `coracle recover {0}` brings it back", aside.trim()));
+            if !aside.trim().is_empty() {
+                self.fleet.tell(machine, aside.trim());
+            }
         }
         let doing = if first.is_empty() || joins { "restarting" } else { "restarting with a new token" };
         self.fleet.tell(machine, if facts.role.is_empty() { "installing" } else { doing });

@@ -74,8 +74,11 @@ read_files() {
 
 digest() { sha256sum 2>/dev/null <"$1" | cut -d ' ' -f 1; }
 
-# newest_aside DATA_DIR: the directory that the last restore or new join has set aside, if there is one.
-newest_aside() { printf '%s\n' "$1"/server-old-* | sort -V | tail -n 1; }
+# replaced_ids DATA_DIR: the IDs of the store that the last restore or new join has replaced. Release 0.6 kept its directory.
+replaced_ids() {
+    head -n 1 "$1/last-replaced" 2>/dev/null ||
+        head -n 1 "$(printf '%s\n' "$1"/server-old-* | sort -V | tail -n 1)/db/FORMAT" 2>/dev/null
+}
 
 # data_facts DATA_DIR
 data_facts() {
@@ -83,7 +86,7 @@ data_facts() {
     [ ! -e "$1/agent/cluster/cluster.json" ] || echo "joined=yes"
     [ -e "$1/server/db" ] && [ ! -e "$1/server/joining" ] || return 0
     echo "store=$(head -n 1 "$1/server/db/FORMAT" 2>/dev/null)"
-    echo "replaced=$(head -n 1 "$(newest_aside "$1")/db/FORMAT" 2>/dev/null)"
+    echo "replaced=$(replaced_ids "$1")"
     echo "authority=$(digest "$1/server/tls/server-ca.crt")"
     [ ! -e "$1/server/settings.json" ] || echo "restored=yes"
 }
@@ -209,7 +212,6 @@ set_aside() {
         use_staged_program
         "$program" machine set-aside "$1"
     fi
-    newest_aside "$1"
 }
 
 # The machine works. It needs neither a token nor its first taints again.

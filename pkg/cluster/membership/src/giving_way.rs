@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use component_base::durable;
 
-use crate::reset::describe_aside;
+use crate::reset::set_aside;
 use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
-use crate::unused::{self, StoreContents};
+use crate::unused::StoreContents;
 
 pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("server-gives-way")
@@ -45,8 +45,8 @@ pub async fn resume(data_dir: &Path) -> Result<Option<String>, StartError> {
             forget(data_dir)?;
             return Ok(None);
         }
-        let aside = unused::set_aside(data_dir)?;
-        tracing::warn!(url, "this server's unused cluster gives way{}", describe_aside(Some(&aside)));
+        let aside = set_aside(data_dir)?;
+        tracing::warn!(url, "this server's unused cluster gives way; {aside}");
     }
     Ok(Some(url.to_owned()))
 }
@@ -69,10 +69,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unused_cluster_is_set_aside_once_and_older_data_stays() {
+    async fn an_unused_cluster_is_set_aside_once() {
         let dir = tempfile::tempdir().unwrap();
         let cluster = found(dir.path(), "/registry/core/nodes/a").await;
-        std::fs::create_dir(dir.path().join("server-old-1")).unwrap();
         assert_eq!(resume(dir.path()).await.unwrap(), None);
 
         record(dir.path(), cluster, URL).unwrap();
@@ -80,7 +79,7 @@ mod tests {
             assert_eq!(resume(dir.path()).await.unwrap().as_deref(), Some(URL));
             assert!(!ServerDirectory::of(dir.path()).has_files());
         }
-        assert!(dir.path().join("kept-server-old-1").exists());
+        assert_eq!(backup::replaced::places(dir.path()).unwrap().len(), 1);
     }
 
     #[tokio::test]

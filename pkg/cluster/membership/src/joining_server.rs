@@ -8,9 +8,9 @@ use pki::{JoinToken, Pki};
 use storage::Storage;
 use tokio::time::{Instant, timeout};
 
+use crate::reset;
 use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
-use crate::unused;
 
 /// How long a new member may take to catch up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
@@ -53,8 +53,8 @@ impl JoiningServer {
         }
         let ServerAdmission { ca_pem, keys, request_membership } = request_keys.await?;
         if has_other_keys {
-            let aside = unused::set_aside(directory.data_dir())?;
-            tracing::warn!(directory = %aside.path.display(), "this server had keys but no store; setting them aside");
+            let aside = reset::set_aside(directory.data_dir())?;
+            tracing::warn!("this server had keys but no store; {aside}");
         }
         let server = Self { resumed: directory.is_known_to(&ca_pem)?, directory, request_membership };
         if server.resumed {
@@ -152,7 +152,7 @@ mod tests {
         begin(others.shared_files()).await.expect("joining again");
         ServerDirectory::of(dir.path()).complete_join().expect("completed");
         begin(others.shared_files()).await.expect("keys alone are no obstacle");
-        let aside = backup::restore::left_over(dir.path());
+        let aside = backup::replaced::places(dir.path()).expect("listed");
         assert!(aside.len() == 1 && aside[0].join("tls/peer-ca.key").exists(), "{aside:?}");
 
         ServerDirectory::of(dir.path()).complete_join().expect("completed");

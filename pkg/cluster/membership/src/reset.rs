@@ -6,7 +6,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use backup::restore::{self, RESET_FLAG, ReplacedDataDir, SETTINGS};
+use backup::replaced::{self, ReplacedStore};
+use backup::restore::{self, BEFORE_RESTORE, RESET_FLAG, SETTINGS};
+use component_base::cleanup::remove_tree;
 use component_base::clock::{Clock as _, SystemClock};
 use join::protocol::{ClusterInfoResponse, ClusterTimeline, SharedSettings, settings};
 use raft::offline::{self, StoreOwner};
@@ -14,7 +16,7 @@ use raft::offline::{self, StoreOwner};
 use crate::departure::{self, Departure};
 use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
-use crate::unused::{self, StoreContents};
+use crate::unused::StoreContents;
 
 /// How long the cluster may take to identify itself. A start does not depend on it.
 const TIMELINE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,11 +31,9 @@ pub fn check_leftovers(data_dir: &Path, own: &SharedSettings, exempt: Option<&st
         return Err(StartError::InterruptedRestore(new));
     }
     check_settings(&data_dir.join("server").join(SETTINGS), own, exempt)?;
-    for directory in restore::left_over(data_dir) {
-        tracing::info!(
-            directory = %directory.display(),
-            "keeping the keys and data from before a restore, reset or --resync"
-        );
+    match replaced::save_all(data_dir) {
+        Ok(all) => all.iter().for_each(|store| tracing::warn!("an earlier store was replaced; {store}")),
+        Err(error) => tracing::warn!(%error, "cannot look for stores that were replaced"),
     }
     remove_file(&data_dir.join("server").join(RESET_FLAG))
 }
@@ -64,6 +64,9 @@ pub fn forget_snapshot_settings(data_dir: &Path) {
     if let Err(error) = remove_file(&data_dir.join("server").join(SETTINGS)) {
         tracing::warn!(error = error.to_string(), "cannot remove the settings of the snapshot");
     }
+    if let Err(error) = remove_tree(&data_dir.join("server").join(BEFORE_RESTORE)) {
+        tracing::warn!(%error, "cannot remove the settings from before the restore");
+    }
 }
 
 pub(crate) fn remove_file(file: &Path) -> Result<(), StartError> {
@@ -74,11 +77,8 @@ pub(crate) fn remove_file(file: &Path) -> Result<(), StartError> {
 }
 
 /// Describes where the earlier data is, to be appended to a message.
-pub fn describe_aside(aside: Option<&ReplacedDataDir>) -> String {
-    let Some(aside) = aside else { return String::new() };
-    let removed: Vec<_> = aside.removed.iter().map(|removed| removed.display().to_string()).collect();
-    let removed = if removed.is_empty() { String::new() } else { format!(" (removed {})", removed.join(", ")) };
-    format!("; the old data is in {0}{removed}, and `coracle recover {0}` brings it back", aside.path.display())
+pub fn describe_aside(aside: Option<&ReplacedStore>) -> String {
+    aside.map(|aside| format!("; {aside}")).unwrap_or_default()
 }
 
 /// Compares this server's data, if it has any, with the cluster at `url`. Data that does not belong there is an error, or is
@@ -139,11 +139,14 @@ pub async fn check_timeline(
             tracing::warn!(url, "starting with this server's own data, and not joining the cluster of --server: {why}");
             return Ok(());
         }
-        StartPlan::Join if is_unused => unused::set_aside(data_dir)?,
-        StartPlan::Join => restore::set_aside(data_dir, SystemClock.wall().as_secs())?,
+        StartPlan::Join => set_aside(data_dir)?,
     };
     tracing::warn!(reason, "joining again{}", describe_aside(Some(&aside)));
     Ok(())
+}
+
+pub(crate) fn set_aside(data_dir: &Path) -> Result<ReplacedStore, StartError> {
+    Ok(restore::set_aside(data_dir, SystemClock.wall().as_secs())?)
 }
 
 #[derive(Clone, Copy)]
@@ -243,19 +246,6 @@ mod tests {
         assert_eq!(plan(9, &[], true, resync), StartPlan::Join);
         assert_eq!(plan(8, &[7, 6], true, usual), StartPlan::Refuse, "a newer timeline");
         assert_eq!(plan(8, &[7, 6], false, resync), StartPlan::Join);
-    }
-
-    #[test]
-    fn kept_and_removed_data_is_named() {
-        let aside = |removed: &[&str]| ReplacedDataDir {
-            path: "/d/server-old-9".into(),
-            removed: removed.iter().map(Into::into).collect(),
-        };
-        assert_eq!(describe_aside(None), "");
-        let text = describe_aside(Some(&aside(&[])));
-        assert_eq!(text, "; the old data is in /d/server-old-9, and `coracle recover /d/server-old-9` brings it back");
-        let text = describe_aside(Some(&aside(&["/d/server-old-8"])));
-        assert!(text.starts_with("; the old data is in /d/server-old-9 (removed /d/server-old-8), and"), "{text}");
     }
 
     #[test]

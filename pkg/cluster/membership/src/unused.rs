@@ -3,14 +3,10 @@
 
 use std::path::Path;
 
-use backup::restore::{self, ReplacedDataDir, StoreState};
-use component_base::clock::{Clock as _, SystemClock};
-use component_base::durable;
+use backup::restore::StoreState;
 use component_base::task::spawn_blocking;
 use raft::offline;
 use storage::Storage;
-
-use crate::start_error::StartError;
 
 /// A new cluster has objects below these keys. None of them runs a program or has a volume.
 const OF_NEW_CLUSTERS: &str = "\
@@ -54,15 +50,6 @@ pub fn is_unused(storage: &Storage) -> bool {
 /// Whether the state has an object that neither a new cluster nor a further machine brings with it.
 pub fn has_applications(state: &StoreState) -> bool {
     keys_of(state).any(|key| !is_of_new_clusters(&key))
-}
-
-/// Sets an unused cluster aside. It must not push out older data, so that gets a name under which it stays.
-pub(crate) fn set_aside(data_dir: &Path) -> Result<ReplacedDataDir, StartError> {
-    for older in restore::left_over(data_dir) {
-        let kept = data_dir.join(format!("kept-{}", older.file_name().unwrap_or_default().display()));
-        durable::rename(&older, &kept).map_err(|cause| StartError::file(&older, cause))?;
-    }
-    Ok(restore::set_aside(data_dir, SystemClock.wall().as_secs())?)
 }
 
 /// The keys of all objects, without their common prefix.

@@ -22,7 +22,7 @@ pub struct ServerInspection {
     pub previous_keys: Vec<String>,
     /// A new key is known, but does not encrypt yet.
     pub has_next_key: bool,
-    /// Earlier stores, which a restore or reset has moved aside. Nothing changes them.
+    /// The snapshots and directories of stores that a restore, a reset or a join has replaced. Nothing changes them.
     #[serde(rename = "oldFolders")]
     pub old_directories: Vec<PathBuf>,
 }
@@ -34,7 +34,7 @@ impl ServerInspection {
         let mut found = Self {
             previous_keys: keys.previous_secrets_keys(),
             has_next_key: keys.has_next_secrets_key(),
-            old_directories: backup::restore::left_over(data_dir),
+            old_directories: backup::replaced::places(data_dir).map_err(io::Error::other)?,
             ..Self::default()
         };
         let Some((current, _)) = keys.secrets_key() else { return Ok(found) };

@@ -62,11 +62,15 @@ fn is_named(options: &BackupDeleteOptions, listed: &ListedSnapshot) -> bool {
     options.names.iter().any(|name| name == place_and_name(&listed.name).1)
 }
 
-/// Without a snapshot, neither the log nor the backups of PVCs recover the cluster.
+/// Without a snapshot, neither the log nor the backups of PVCs recover the cluster. A replaced store is no backup of the
+/// present one.
 fn check_one_stays(deleted: &[ListedSnapshot], kept: &[ListedSnapshot]) -> anyhow::Result<()> {
-    for (place, name) in deleted.iter().map(|listed| place_and_name(&listed.name)) {
+    for (place, name) in
+        deleted.iter().filter(|listed| !listed.is_replaced()).map(|listed| place_and_name(&listed.name))
+    {
         ensure!(
-            kept.iter().any(|other| other.problem.is_none() && place_and_name(&other.name).0 == place),
+            kept.iter()
+                .any(|other| other.problem.is_none() && !other.is_replaced() && place_and_name(&other.name).0 == place),
             "that would leave the {place} without a backup of all objects; keep {name}, or run `coracle backup now` first"
         );
     }

@@ -16,6 +16,8 @@ use crate::snapshot::ServerSnapshots;
 use crate::snapshot::source::open_bucket;
 use crate::volume::versions::VersionList;
 
+const REPLACED: &str = "the store that a restore, reset or join replaced; it stays until you delete it";
+
 #[derive(Serialize)]
 struct SnapshotRow {
     name: String,
@@ -24,6 +26,9 @@ struct SnapshotRow {
     /// `server`, `bucket` or both.
     places: Vec<&'static str>,
     problem: Option<String>,
+    /// A restore, a reset or a join has replaced this store.
+    #[serde(rename = "replaced")]
+    is_replaced: bool,
 }
 
 pub async fn run(server: &ServerSnapshots, options: BackupListOptions) -> anyhow::Result<()> {
@@ -72,13 +77,15 @@ pub fn place_and_name(listed: &str) -> (&'static str, &str) {
 fn rows(mut all: Vec<ListedSnapshot>) -> Vec<SnapshotRow> {
     all.sort_by_key(|listed| listed.header.created);
     let mut rows: Vec<SnapshotRow> = Vec::new();
-    for ListedSnapshot { name, size, header, problem } in all {
+    for listed in all {
+        let is_replaced = listed.is_replaced();
+        let ListedSnapshot { name, size, header, problem } = listed;
         let (place, name) = place_and_name(&name);
         let name = name.to_owned();
         let time = format_time(header.created);
         match rows.iter_mut().rfind(|row| row.name == name && row.problem == problem) {
             Some(row) => row.places.push(place),
-            None => rows.push(SnapshotRow { name, time, bytes: size, places: vec![place], problem }),
+            None => rows.push(SnapshotRow { name, time, bytes: size, places: vec![place], problem, is_replaced }),
         }
     }
     rows
@@ -91,7 +98,8 @@ fn print_snapshots(rows: Vec<SnapshotRow>) {
     }
 
     let cells = |row: SnapshotRow| {
-        [row.name, row.time, ByteSize(row.bytes).to_string(), row.places.join(","), row.problem.unwrap_or_default()]
+        let note = row.problem.or(row.is_replaced.then(|| REPLACED.to_owned())).unwrap_or_default();
+        [row.name, row.time, ByteSize(row.bytes).to_string(), row.places.join(","), note]
     };
     print_table(["BACKUP OF ALL OBJECTS", "TIME", "SIZE", "PLACE", "NOTE"], rows.into_iter().map(cells));
     println!();

@@ -15,13 +15,14 @@ use volume_plan::survey::path_of;
 use crate::output::printable;
 
 /// What Coracle itself writes directly into the data directory. Any other file there is somebody's data.
-const OWN_FILES: [&str; 7] = [
+const OWN_FILES: [&str; 8] = [
     "agent.log",
     "server.log",
     "rejoin.json",
     "server-addresses",
     "started-with.json",
     "address-flags.json",
+    backup::replaced::LAST_IDS,
     migrations::VERSION_FILE,
 ];
 

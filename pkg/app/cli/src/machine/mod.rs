@@ -29,9 +29,8 @@ pub fn run(command: MachineCommand) -> LocalBoxFuture<'static, anyhow::Result<()
                 local_data::print(&LocalService::only(None)?.data_dir(), output)
             }
             MachineCommand::SetAside { directory } => {
-                // A repeated call must not push out the data of the first one.
                 if membership::ServerDirectory::of(&directory).has_files() {
-                    backup::restore::set_aside(&directory, SystemClock.wall().as_secs())?;
+                    println!("{}", backup::restore::set_aside(&directory, SystemClock.wall().as_secs())?);
                 }
                 Ok(())
             }

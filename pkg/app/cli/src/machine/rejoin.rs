@@ -14,14 +14,12 @@ use join::ClusterClient;
 use join::protocol::{ClusterInfoResponse, ClusterTimeline};
 use join::redirection::{self, JoinRedirection};
 use membership::departure::{self, Departure, DepartureError};
-use membership::reset::describe_aside;
 use membership::unused::StoreContents;
 use membership::{StartError, Verdict};
 
 use super::local_data;
 use crate::local_service::{LocalService, until};
 use crate::question::{ask, is_at_terminal};
-use crate::set_aside;
 
 /// The time for the other servers to elect a leader.
 const ELECTION_LIMIT: Duration = Duration::from_secs(15);
@@ -169,13 +167,7 @@ impl Rejoin {
         }
 
         self.service.stop().await?;
-        let reviewed = self.check_works_alone(is_member).await.and_then(|()| match has_data {
-            // A member has only a copy of the cluster's store. That must not displace the data of an earlier run of this command.
-            true if is_member => set_aside::keep_older(&self.data_dir, "server"),
-            true => set_aside::review_older(&self.data_dir, "server", !self.is_confirmed),
-            false => Ok(()),
-        });
-        if let Err(error) = reviewed {
+        if let Err(error) = self.check_works_alone(is_member).await {
             // An outdated server would only end again, and its error would hide this one.
             let is_outdated = matches!(membership::recorded_verdict(&self.data_dir), Ok(Some(_)));
             if self.service.can_start() && !is_outdated {
@@ -189,7 +181,7 @@ impl Rejoin {
         JoinRedirection::request(&self.data_dir, &self.url, &self.token)?;
         if has_data {
             let aside = backup::restore::set_aside(&self.data_dir, SystemClock.wall().as_secs())?;
-            println!("The server has stopped{}.", describe_aside(Some(&aside)));
+            println!("The server has stopped; {aside}.");
         }
         if has_data && is_member {
             tokio::time::sleep(SILENCE).await;

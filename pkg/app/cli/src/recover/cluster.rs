@@ -86,8 +86,6 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     if !request.confirm()? {
         return Ok(plan.check_refusals()?);
     }
-    crate::set_aside::keep_source(data_dir, &found.path)?;
-    crate::set_aside::review_older(data_dir, "server", !request.options.yes)?;
 
     journal.save(request.data_dir())?;
     if let Some(old) = &old {
@@ -110,9 +108,9 @@ async fn print_gaps(request: &RecoveryRequest, archive: &Archive, keys: &pki::Se
     print!("{}", Coverage { covered: Vec::new(), ..coverage });
 }
 
-/// An old store has only the time at which it was set aside. Its timeline may have parted from the present one long before.
+/// A replaced store has only the time of its replacement. Its timeline may have parted from the present one long before.
 fn describe_loss(found: &SnapshotSource) -> String {
-    if backup::old_store::is_in(&found.path) {
+    if found.archive.header.is_of_stopped_store() {
         return format!("the store in {}. All changes of objects that it lacks are lost.", found.path.display());
     }
     format!("{}. Later changes of objects are lost.", states::describe(&found.path, &found.archive))

@@ -9,7 +9,7 @@ use admin_api::servers::ServerList;
 use admin_api::snapshots::SnapshotList;
 use anyhow::{Context as _, bail, ensure};
 use backup::replay::MissingHistory;
-use backup::{Archive, KeyFilter};
+use backup::{Archive, KeyFilter, replaced};
 use backup_coverage::unfinished::CURRENT;
 use clap::error::ErrorKind;
 use client::raw;
@@ -26,8 +26,8 @@ use recovery::{RecoveryContext, RunningCluster};
 
 use super::report::TerminalObserver;
 use super::service;
+use crate::admin;
 use crate::snapshot::source::{SnapshotSource, open_bucket, read_part_and_warn};
-use crate::{admin, set_aside};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// A word that is no file is more often a mistake than the name of a snapshot.
@@ -55,7 +55,7 @@ fn take_applications(options: &mut RecoverOptions) -> Result<Vec<ObjectName>, &'
     }
 
     let word = source.file.as_ref().filter(|path| !path.exists() || path.is_dir());
-    let word = word.filter(|path| set_aside::find(&options.places.data_dir, path).is_none());
+    let word = word.filter(|path| !replaced::has_store(path));
     let word = word.and_then(|path| path.to_str());
     let first = word.and_then(|word| ObjectName::parse(options.namespace.as_deref(), word));
     if first.is_some() || !options.others.is_empty() {
@@ -199,7 +199,7 @@ impl RecoveryRequest {
     pub async fn named_state(&self, command: &str, filter: KeyFilter<'_>) -> anyhow::Result<SnapshotSource> {
         let directory = &self.context.snapshots;
         let mut source = self.options.source.clone();
-        source.file = source.file.map(|word| set_aside::find(self.data_dir(), &word).unwrap_or(word));
+        source.file = source.file.map(|word| replaced::find(self.data_dir(), &word).unwrap_or(word));
         if source.file.is_none() && self.context.lacks_key() {
             bail!("backups in the bucket are encrypted. {}", key_advice(command));
         }

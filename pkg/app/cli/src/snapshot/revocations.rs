@@ -4,10 +4,13 @@ use std::path::Path;
 
 use backup::archive::SnapshotHeader;
 use backup::directory::ListedSnapshot;
-use backup::{Archive, restore};
+use backup::{Archive, KeyFilter, restore};
 use config::offsite::SourceOptions;
 
 use super::source::{SnapshotSource, open_bucket};
+
+/// The revocations are among the keys of a snapshot.
+const NO_OBJECTS: KeyFilter<'static> = &|_| false;
 
 /// Looks where the snapshot came from. A damaged newer snapshot is a common reason for the restore, so it only warns.
 pub async fn keep(found: &mut SnapshotSource, options: &SourceOptions) {
@@ -32,14 +35,16 @@ async fn read_newest(found: &SnapshotSource, options: &SourceOptions) -> anyhow:
     if found.path.is_file() && !is_on_disk {
         let directory = found_in.parent().unwrap_or(Path::new("/"));
         let name = newest_name(found, backup::directory::list(directory)?);
-        return Ok(name.map(|name| restore::open(&directory.join(name))).transpose()?);
+        return Ok(name.map(|name| restore::open_part(&directory.join(name), NO_OBJECTS)).transpose()?);
     }
 
     if (is_on_disk || found.path.starts_with("s3://"))
         && let Some(bucket) = open_bucket(&options.bucket)?
         && let Some(name) = newest_name(found, bucket.snapshots().await?)
     {
-        return Ok(Some(bucket.fetch(offsite::without_ending(&name), &options.recovery_key()?).await?));
+        return Ok(Some(
+            bucket.fetch_part(offsite::without_ending(&name), &options.recovery_key()?, NO_OBJECTS).await?,
+        ));
     }
     Ok(None)
 }

@@ -1,4 +1,4 @@
-//! Finds and reads a snapshot: in a file, in the server's directory, in the bucket, or in a store that was set aside.
+//! Finds and reads a snapshot: in a file, in the server's directory, in the bucket, or in a copy of a server's directory.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -121,10 +121,10 @@ async fn read_moment(
     Ok(SnapshotSource { path: bucket.location("").into(), archive, replaces: Some(replaces) })
 }
 
-/// The file may be a download from the bucket, which is still encrypted, or a store that was set aside.
+/// The file may be a download from the bucket, which is still encrypted, or a server's directory.
 fn read_file(source: &SourceOptions, path: &Path, filter: KeyFilter<'_>) -> anyhow::Result<Archive> {
     if path.is_dir() {
-        return Ok(backup::old_store::open(path)?);
+        return Ok(backup::replaced::open(path)?);
     }
     if path.is_absolute() && matches!(path.try_exists(), Ok(false)) {
         bail!("snapshot {}: No such file or directory; if it is on a disk, mount that", path.display());

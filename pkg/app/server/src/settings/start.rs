@@ -217,7 +217,7 @@ impl StartSettings {
     /// `None` unless the restore has replaced data of the same cluster.
     fn values_before_restore(&self) -> Option<SettingValues> {
         let data_dir = &self.flags.common.data_dir;
-        let aside = backup::restore::left_over(data_dir).pop()?;
+        let aside = data_dir.join("server").join(backup::restore::BEFORE_RESTORE);
         let replaced = membership::store_owner(&aside.join("db")).ok()??;
         let restored = membership::store_owner(&data_dir.join("server/db")).ok()??;
         replaced.cluster.iter().chain(&replaced.earlier).find(|id| restored.earlier.contains(id))?;

@@ -57,6 +57,13 @@ pub struct SnapshotHeader {
     pub settings: BTreeMap<String, String>,
 }
 
+impl SnapshotHeader {
+    /// Whether no running server has saved it, because it was made from a store that was replaced.
+    pub fn is_of_stopped_store(&self) -> bool {
+        self.node.is_empty()
+    }
+}
+
 /// Files by name: the keys that the cluster's servers share, and their token.
 pub type Files = Vec<(String, String)>;
 

@@ -98,8 +98,7 @@ async fn a_snapshot_can_be_restored_twice() {
     used(&data);
     let second = site.restore("data", NOW + 60).unwrap();
     assert!(second.revision > first.revision);
-    let aside = second.aside.unwrap().path;
-    assert_eq!(offline::owner(&aside.join("db")).unwrap(), Some(first.owner.clone()));
+    assert_holds(second.aside.as_ref(), &first);
     assert_ne!(second.owner.cluster, first.owner.cluster);
     let node = started(&data).await;
     assert!(node.store().watch(b"/registry/", first.revision + 10).is_err(), "an older client must list again");
@@ -111,15 +110,82 @@ fn used(data_dir: &Path) {
     fs::remove_file(data_dir.join("server").join(SETTINGS)).unwrap();
 }
 
+/// Checks that the replaced store has become a snapshot with the state that `made` gave it.
+fn assert_holds(replaced: Option<&ReplacedStore>, made: &RestoreOutcome) -> Archive {
+    let Some(ReplacedStore::Snapshot(path)) = replaced else { panic!("no snapshot: {replaced:?}") };
+    let archive = open(path).unwrap();
+    assert_eq!((archive.header.cluster, archive.state.digest()), (made.owner.cluster, made.digest));
+    archive
+}
+
+fn names_in(directory: &Path) -> Vec<String> {
+    let mut names = directory::names(directory).unwrap();
+    names.sort();
+    names
+}
+
 #[test]
-fn restoring_the_wrong_snapshot_keeps_the_old_data() {
+fn every_replaced_store_is_a_snapshot_until_the_user_deletes_it() {
     let site = Site::new();
-    fs::create_dir_all(site.data("data/server/tls")).unwrap();
-    fs::write(site.data("data/server/tls/mine"), "").unwrap();
-    let aside = site.restore("data", NOW).unwrap().aside.unwrap().path;
-    assert_eq!(site.restore("data", NOW + 60).unwrap().aside, None);
-    assert!(aside.join("tls/mine").exists());
-    assert_eq!(left_over(&site.data("data")), [aside]);
+    let data = site.data("data");
+    let first = site.restore("data", NOW).unwrap();
+    let second = site.restore("data", NOW).unwrap();
+    let third = reset(&data, NOW, &mut drop).unwrap();
+    let last = set_aside(&data, NOW).unwrap();
+    assert_eq!(names_in(&data), ["snapshots"]);
+
+    let snapshots = data.join("snapshots");
+    assert!(directory::prune(&snapshots, "replaced", "", 0).unwrap().is_empty());
+    assert!(directory::list(&snapshots).unwrap().is_empty(), "none is the newest backup of the cluster");
+    for (replaced, made) in [(second.aside.as_ref(), &first), (third.aside.as_ref(), &second), (Some(&last), &third)] {
+        let files = assert_holds(replaced, made).files;
+        assert_eq!(BTreeMap::from_iter(files), BTreeMap::from_iter(open(&site.snapshot).unwrap().files));
+    }
+
+    crate::keeper::delete(&data, &site.data("elsewhere"), &format!("replaced-{NOW}")).unwrap();
+    assert_eq!(replaced::list(&data).unwrap().len(), 2);
+}
+
+#[test]
+fn a_directory_stays_if_a_snapshot_would_lack_a_part_of_it() {
+    let site = Site::new();
+    let data = site.data("data");
+    let damages: [(&dyn Fn(&Path), &str); 3] = [
+        (&|server| remove_tree(&server.join("db")).unwrap(), "it has no store"),
+        (&|server| fs::remove_file(server.join(TOKEN)).unwrap(), "keys of its cluster are missing"),
+        (&|server| damage_store(&server.join("db")), "its store is damaged"),
+    ];
+    site.restore("data", NOW).unwrap();
+    let mut kept = Vec::new();
+    for (damage, reason) in damages {
+        damage(&data.join("server"));
+        let Some(ReplacedStore::Directory { path, why, .. }) = site.restore("data", NOW).unwrap().aside else {
+            panic!("{reason}: the directory is gone")
+        };
+        assert!(why.contains(reason), "{why}");
+        kept.push((tree(&path), path));
+    }
+    site.restore("data", NOW).unwrap();
+    assert_eq!(replaced::save_all(&data).unwrap(), []);
+    assert!(kept.iter().all(|(files, path)| !files.is_empty() && tree(path) == *files));
+}
+
+fn damage_store(db: &Path) {
+    for (path, bytes) in tree(db).into_iter().filter(|(path, _)| !path.ends_with("FORMAT")) {
+        fs::write(path, vec![0xa5; bytes.len()]).unwrap();
+    }
+}
+
+#[test]
+fn a_store_that_cannot_be_saved_yet_is_saved_later() {
+    let site = Site::new();
+    let data = site.data("data");
+    let first = site.restore("data", NOW).unwrap();
+    fs::write(data.join("snapshots"), "in the way").unwrap();
+    assert!(matches!(set_aside(&data, NOW).unwrap(), ReplacedStore::Directory { snapshot: None, .. }));
+
+    fs::remove_file(data.join("snapshots")).unwrap();
+    assert_holds(replaced::save_all(&data).unwrap().first(), &first);
 }
 
 /// All files below a directory with their contents, except for the log's next segment, which is prepared in the
@@ -173,10 +239,9 @@ async fn a_reset_server_keeps_its_data() {
     let revived = reset(&data, NOW + 10, &mut drop).unwrap();
     assert_eq!(revived.objects, first.objects);
     assert!(revived.revision > first.revision);
-    assert_eq!(revived.owner.earlier, [vec![first.owner.cluster.unwrap()], first.owner.earlier].concat());
+    assert_eq!(revived.owner.earlier, [vec![first.owner.cluster.unwrap()], first.owner.earlier.clone()].concat());
     assert!(data.join("server").join(RESET_FLAG).exists());
-    let aside = revived.aside.unwrap().path;
-    assert_eq!(offline::owner(&aside).unwrap().map(|owner| owner.cluster), Some(first.owner.cluster));
+    assert_holds(revived.aside.as_ref(), &first);
     let node = started(&data).await;
     assert_eq!(timeline::count_objects(&node.store().snapshot()), first.objects);
     node.shutdown().await;
@@ -203,7 +268,7 @@ async fn a_restore_interrupted_between_steps_changes_nothing() {
     }
     let second = site.restore("data", NOW + 2).unwrap();
     assert!(second.revision > first.revision && !site.data("data/server.new").exists());
-    assert_eq!(tree(&second.aside.unwrap().path).len(), before.len());
+    assert_holds(second.aside.as_ref(), &first);
 }
 
 #[test]
@@ -217,25 +282,27 @@ fn a_reset_is_refused_while_others_run() {
 }
 
 #[test]
-fn whatever_was_set_aside_reads_like_a_snapshot() {
+fn the_directories_of_release_0_6_become_snapshots() {
     let site = Site::new();
     let data = site.data("data");
-    let first = site.restore("data", NOW).unwrap();
-    let second = reset(&data, NOW + 1, &mut drop).unwrap();
-    let check = |directory: &Path, expected: &RestoreOutcome| {
-        let archive = crate::old_store::open(directory).unwrap();
-        assert_eq!((archive.header.cluster, archive.state.digest()), (expected.owner.cluster, expected.digest));
-        assert_eq!(BTreeMap::from_iter(archive.files), BTreeMap::from_iter(open(&site.snapshot).unwrap().files));
-    };
+    let copy = |from: &str, to: &str| mounted::copy_tree(&site.data(from), &data.join(to)).unwrap();
+    let first = site.restore("a", NOW).unwrap();
+    copy("a/server/db", "kept-db-old-1");
+    let second = reset(&site.data("a"), NOW, &mut drop).unwrap();
+    copy("a/server/db", "kept-server-old-3/db-old-2");
+    let third = reset(&site.data("a"), NOW, &mut drop).unwrap();
+    copy("a/server", "kept-server-old-3");
+    let fourth = site.restore("b", NOW).unwrap();
+    copy("b/server", "server-old-4");
+    copy("b/server", "server-old-5");
+    fs::write(data.join("server-old-5/audit.yaml"), "mine").unwrap();
 
-    let store_alone = second.aside.clone().unwrap().path;
-    check(&store_alone, &first);
-    fs::rename(&store_alone, data.join("kept-db-old-1")).unwrap();
-    check(&data.join("kept-db-old-1"), &first);
-
-    check(&set_aside(&data, NOW + 2).unwrap().path, &second);
-    assert!(matches!(crate::old_store::open(&data.join("kept-db-old-1")), Err(Error::NoKeys(_))));
-    assert!(matches!(crate::old_store::open(&data), Err(Error::NoOldStore(_))));
+    let saved = replaced::save_all(&data).unwrap();
+    for (at, made) in [first, second, third, fourth].iter().enumerate() {
+        assert_eq!(assert_holds(saved.get(at), made).header.created, at as u64 + 1);
+    }
+    assert_eq!(names_in(&data), ["server-old-5.kept", "snapshots"]);
+    assert_eq!(replaced::places(&data).unwrap().len(), 6);
 }
 
 #[test]
@@ -247,7 +314,4 @@ fn an_interrupted_restore_is_detected_and_repeated() {
     site.restore("data", NOW).unwrap();
     assert_eq!(half_done(&data), None);
     assert!(!data.join("server.new").exists());
-    let aside = set_aside(&data, NOW).unwrap().path;
-    assert_eq!(left_over(&data), std::slice::from_ref(&aside));
-    assert!(aside.join("db").exists() && !data.join("server").exists());
 }

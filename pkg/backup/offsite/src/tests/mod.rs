@@ -56,7 +56,7 @@ impl World {
         let keeper = SnapshotKeeper::new(keeper::SnapshotSource {
             storage: Storage::open(storage::Config::new(server.join("db"))).await.unwrap(),
             pki: pki::Pki::load_or_create(&server.join("tls"), &pki::PkiOptions::default()).unwrap(),
-            token: server.join("token"),
+            data_dir: directory.path().to_owned(),
             directory: directory.path().join("snapshots"),
             disk: None,
             node: "n".to_owned(),
