@@ -27,10 +27,6 @@ pub(super) struct BackupRow {
 }
 
 impl BackupRow {
-    pub fn has_data(&self) -> bool {
-        !self.note.contains("objects only")
-    }
-
     fn parse(line: &str, note_column: usize) -> Option<Self> {
         let mut cells = line.split_whitespace();
         Some(Self {
@@ -77,12 +73,9 @@ impl RecoverOutput {
         self.command_in("To take this back: ")
     }
 
-    /// If a warning says that a release's objects are newer than its data, returns the command for the objects that fit.
-    pub fn command_for_fitting_objects(&self, release: &str) -> anyhow::Result<Option<String>> {
-        let warning = format!("warning: the objects of release/{release}");
-        let Ok(line) = self.line_with(&warning) else { return Ok(None) };
-        ensure!(line.contains("newer than"), "the warning does not say what is wrong: {line}");
-        self.command_in(&warning).map(Some)
+    /// Whether a release has got the objects that its data was saved with.
+    pub fn has_taken_objects_of_data(&self, release: &str) -> bool {
+        self.text.contains(&format!("release/{release} returns with the objects that its data was saved with"))
     }
 
     /// The table of backups, which must have a row, and must begin with the oldest.

@@ -192,7 +192,9 @@ impl Administrator {
     }
 
     fn line(&self, flags: &str) -> String {
-        format!("recover --recovery-key={} {flags}", self.key)
+        // Only the file as the argument restores a whole cluster.
+        let flag = if flags.contains("-n ") { "--recovery-key=" } else { "" };
+        format!("recover {flag}{} {flags}", self.key)
     }
 
     pub fn command(&self, host: &Host, flags: &str) -> Command {

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
@@ -145,20 +146,27 @@ fn serve_bucket(files: &Path, blank: &Host) -> anyhow::Result<Administrator> {
     Ok(admin)
 }
 
-/// The commands are those of the released versions. The switch has no route to the CA that the cluster's settings name.
+/// The switch has no route to the CA that the cluster's settings name.
 fn undo_bad_upgrade(blank: &Host, archive: &str) -> anyhow::Result<()> {
     const STATE: &str = "-n notes exec deployment/wiki -- sh -c 'echo $VERSION; cat /data/db'";
     unpack_release(blank, archive)?;
     let admin = serve_bucket(&blank.dir, blank)?;
 
     let recovery = RecoverOutput::run(blank, &format!("coracle recover {} --yes", admin.key))?;
-    ensure!(recovery.command_for_fitting_objects("wiki")?.is_none(), "it warns of objects that fit");
+    ensure!(!recovery.has_taken_objects_of_data("wiki"), "it has set objects back that fit");
     let k = blank.kubectl()?;
     k.run("-n notes get configmap/only-in-log secret/acme-wiki.example")?;
     k.until(STATE, |state| state == "2\nruined\n")?;
     check_certificate(blank)?;
 
-    RecoverOutput::run(blank, &format!("coracle recover -n notes release/wiki --recovery-key {} --yes", admin.key))?;
+    let command = format!("coracle recover -n notes release/wiki --recovery-key {} --yes", admin.key);
+    let rows = RecoverOutput::run(blank, &format!("{command} --dry-run"))?.rows()?;
+    // A backup without objects takes those of its time from the log.
+    let choice = match rows.iter().rfind(|row| row.revision == "1") {
+        Some(row) => format!("--version {}", row.id),
+        None => format!("--to {}", rows[1].time + Duration::from_secs(1)),
+    };
+    RecoverOutput::run(blank, &format!("{command} {choice}"))?;
     k.until(STATE, |state| state.starts_with("1\n"))?;
     check_sums(blank, &blank.dir, "db numbers")?;
 

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
+use super::recover_output::RecoverOutput;
 use super::recovery::Administrator;
 use super::{lean_hosts, refused, row_in, standby_class};
 use crate::helm::Helm;
@@ -118,6 +119,14 @@ impl<'a> Shop<'a> {
         self.server.coracle(&format!("backup now -n {}", self.namespace)).map(drop)
     }
 
+    /// Backs up, and returns the words that take an application back to that backup.
+    fn backup_of(&self, application: &str) -> anyhow::Result<String> {
+        self.back_up()?;
+        let list =
+            RecoverOutput::run(self.server, &format!("coracle recover -n {} {application} --dry-run", self.namespace))?;
+        Ok(format!("{application} --version {}", list.rows()?.last().context("no backup is listed")?.id))
+    }
+
     fn recover(&self, words: &str) -> anyhow::Result<String> {
         self.admin.recover(self.server, &format!("-n {} --yes {words}", self.namespace))
     }
@@ -176,27 +185,29 @@ fn release(shop: &Shop<'_>) -> anyhow::Result<()> {
         "the claim is not Helm's"
     );
 
-    shop.back_up()?;
+    let good = shop.backup_of("release/wiki")?;
     helm.run(&format!("upgrade wiki ./wiki --set migration={RUIN}"))?;
     shop.expect("wiki", "ruined")?;
     shop.back_up()?;
     let trial = Shop::new(shop.admin, shop.server, "trial")?;
-    shop.recover("release/wiki --into trial")?;
+    shop.recover(&format!("{good} --into trial"))?;
     trial.expect("wiki", "precious")?;
     helm.run("uninstall -n trial wiki")?;
     shop.expect("wiki", "ruined")?;
     shop.k.run("get clusterrole wiki")?;
 
-    shop.recover("release/wiki")?;
+    let list = ["VERSION", "helm rollback -n helm wiki", "nothing was changed"];
+    refused(shop.server, "recover -n helm release/wiki --yes", &list)?;
+    shop.expect("wiki", "ruined")?;
+    ensure!(shop.recover(&good)?.contains("The recovery is complete.\n"), "it is not complete");
     shop.expect("wiki", "precious")?;
-    ensure!(shop.recover("release/wiki")?.contains("has not changed"), "a repetition has work");
 
     // The second attempt fails like the first.
     shop.write("wiki", "later")?;
-    shop.back_up()?;
+    let later = shop.backup_of("release/wiki")?;
     helm.run(&format!("upgrade wiki ./wiki --set migration={RUIN}"))?;
     shop.expect("wiki", "ruined")?;
-    shop.recover("release/wiki")?;
+    shop.recover(&later)?;
     shop.expect("wiki", "later")?;
     ensure!(
         helm.run("list")?.contains("deployed") && !helm.run("get values wiki")?.contains("ruined"),
@@ -218,9 +229,10 @@ fn deletion(shop: &Shop<'_>) -> anyhow::Result<()> {
     shop.k.run("-n late delete deployment/wiki pvc/wiki")?;
     shop.server.coracle("snapshot save")?;
 
-    shop.server.coracle("recover -n late --yes")?;
+    let listed = RecoverOutput::run(shop.server, "coracle recover -n late --yes")?;
+    RecoverOutput::run(shop.server, &listed.command_in("deployment/wiki")?)?;
     shop.expect("wiki", "precious")?;
-    let versions = shop.recover("pvc/orders")?;
+    let versions = shop.recover("pvc/orders --dry-run")?;
     shop.expect("orders", "morning")?;
 
     let backup = versions.lines().find(|line| line.contains(" backup ")).and_then(|row| row.split_whitespace().nth(2));
@@ -293,23 +305,23 @@ fn operated(shop: &Shop<'_>) -> anyhow::Result<()> {
     };
     upgrade(1, "true")?;
     shop.write("wiki", "precious")?;
-    shop.back_up()?;
+    let good = shop.backup_of("site.example.com/one")?;
     upgrade(2, RUIN)?;
     shop.expect("wiki", "ruined")?;
     k.run("-n operated rollout status deployment/wiki")?;
     refused(shop.server, "recover -n operated deployment/wiki", &["coracle recover -n operated site.example.com/one"])?;
-    shop.recover("site.example.com/one")?;
+    shop.recover(&good)?;
     shop.expect("wiki", "precious")?;
 
     shop.deploy("plain", "true")?;
     shop.write("plain", "precious")?;
-    shop.back_up()?;
+    let good = shop.backup_of("deployment/plain")?;
     shop.deploy("plain", RUIN)?;
     shop.expect("plain", "ruined")?;
     let pod = "{volumes: [{name: data, persistentVolumeClaim: {claimName: plain}}], schedulingGates: [{name: later}], \
         containers: [{name: main, image: none}]}";
     k.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: bare, namespace: operated}}\nspec: {pod}"))?;
-    refused(shop.server, "recover -n operated deployment/plain --yes", &["pod/bare came later", "--version current"])?;
+    refused(shop.server, &format!("recover -n operated {good} --yes"), &["pod/bare came later", "--version current"])?;
     shop.recover("--version current")?;
     shop.expect("plain", "ruined")?;
     ensure!(!k.run("get namespace operated -o yaml")?.contains("recovery.coracle.io"), "the undo is still marked");

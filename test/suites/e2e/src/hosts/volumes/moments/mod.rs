@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::lean_hosts;
-use super::recover_output::RecoverOutput;
+use super::recover_output::{BackupRow, RecoverOutput};
 use super::recovery::Administrator;
 use crate::helm::Helm;
 use crate::hosts::Host;
@@ -32,12 +32,10 @@ const CASES: &[(&str, &str, Case)] = &[
     ("an immutable ConfigMap is created again", "immutable", releases::immutable_config_map),
     ("a refused object stops the undo before its first change", "policy", releases::refused_objects),
     ("an undo hides no earlier backup", "debug", releases::second_upgrade),
-    ("an undo names an application that crashes before and after it", "crash", releases::crashing_revisions),
-    ("a backup during an upgrade is no goal", "during", releases::backup_during_upgrade),
-    ("a failed revision is no goal", "hook", releases::failed_hook),
-    ("a rollback is known without the key", "keyless", releases::rollback_without_key),
-    ("a rollback over two upgrades is a part of the first", "far-back", releases::rollback_over_two_upgrades),
-    ("a loss soon after an upgrade offers the objects that fit", "early-loss", releases::early_loss),
+    ("a recovery fails if the application crashes", "crash", releases::crashing_revisions),
+    ("the list marks a backup during an upgrade", "during", releases::backup_during_upgrade),
+    ("the list marks a failed revision", "hook", releases::failed_hook),
+    ("a loss soon after an upgrade takes the objects of the data", "early-loss", releases::early_loss),
     ("a later loss finds a backup of the upgrade", "late-loss", releases::late_loss),
     ("a loss after an undo does not bring the ruined data back", "undo-loss", releases::loss_after_undo),
     // These delete the snapshots of the whole cluster, so they come last.
@@ -102,8 +100,14 @@ impl<'a> Namespace<'a> {
         self.expect_output(workload, &format!("echo {word} | tee /data*/db >/dev/null"), "")
     }
 
-    fn back_up(&self) -> anyhow::Result<()> {
-        self.server.coracle(&format!("backup now -n {}", self.name)).map(drop)
+    /// Returns the ID of the backup, from the list of an application.
+    fn back_up(&self, application: &str) -> anyhow::Result<String> {
+        self.server.coracle(&format!("backup now -n {}", self.name))?;
+        Ok(self.rows(application)?.pop().context("no backup is listed")?.id)
+    }
+
+    fn rows(&self, application: &str) -> anyhow::Result<Vec<BackupRow>> {
+        RecoverOutput::run(self.server, &format!("coracle recover -n {} {application} --dry-run", self.name))?.rows()
     }
 
     fn command(&self, words: &str) -> String {

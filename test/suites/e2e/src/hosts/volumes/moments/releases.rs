@@ -7,13 +7,13 @@ use k8s_openapi::jiff::Timestamp;
 use testkit::Wait;
 
 use super::Namespace;
-use crate::hosts::volumes::recover_output::{BackupRow, RecoverOutput};
+use crate::hosts::volumes::recover_output::RecoverOutput;
 use crate::hosts::volumes::{lose_directory, row_in, time};
 use crate::kubectl::eventually;
 
 const POD: &str = "wiki-0";
 const CLAIM: &str = "data-wiki-0";
-const UNDO: &str = "release/wiki --yes";
+const WIKI: &str = "release/wiki";
 const POLICY: &str = "
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -31,12 +31,16 @@ metadata: {name: no-version-1}
 spec: {policyName: no-version-1, validationActions: [Deny]}
 ";
 
-/// Leaves revision 1 with a backup of the word `precious`.
-fn install(namespace: &Namespace<'_>, values: &str) -> anyhow::Result<()> {
+/// Leaves revision 1 with a backup of the word `precious`, and returns the words that go back to it.
+fn install(namespace: &Namespace<'_>, values: &str) -> anyhow::Result<String> {
     namespace.helm.write_chart("wiki", include_str!("chart.yaml"))?;
     namespace.helm.run(&format!("install wiki ./wiki --set {values}"))?;
     namespace.write(POD, "precious")?;
-    namespace.back_up()
+    Ok(undo_to(&namespace.back_up(WIKI)?))
+}
+
+fn undo_to(id: &str) -> String {
+    format!("{WIKI} --version {id} --yes")
 }
 
 fn upgrade(namespace: &Namespace<'_>, values: &str) -> anyhow::Result<()> {
@@ -56,39 +60,37 @@ fn check_first_revision(namespace: &Namespace<'_>, output: &RecoverOutput) -> an
 }
 
 /// Upgrades after the deletion of an object with an immutable field, and undoes that.
-fn replace_and_undo(namespace: &Namespace<'_>, object: &str, values: &str) -> anyhow::Result<()> {
+fn replace_and_undo(namespace: &Namespace<'_>, object: &str, [first, values]: [&str; 2]) -> anyhow::Result<()> {
+    let good = install(namespace, first)?;
     namespace.kubectl(&format!("delete {object}"))?;
     upgrade(namespace, values)?;
     namespace.expect(POD, "2 ruined")?;
 
-    let undo = namespace.recover(UNDO)?;
+    let undo = namespace.recover(&good)?;
     check_first_revision(namespace, &undo)?;
     undo.line_with("These objects are deleted and created again").map(drop)
 }
 
 pub fn changed_claim_template(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
-    replace_and_undo(namespace, "statefulset wiki --cascade=orphan", "version=2,size=2Mi")?;
+    replace_and_undo(namespace, "statefulset wiki --cascade=orphan", ["version=1", "version=2,size=2Mi"])?;
     // Helm would fail here on the StatefulSet of revision 2.
     upgrade(namespace, "version=3")?;
     namespace.expect(POD, "3 precious")
 }
 
 pub fn changed_selector(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
-    replace_and_undo(namespace, "statefulset wiki --cascade=foreground", "version=2,selector=other")
+    replace_and_undo(namespace, "statefulset wiki --cascade=foreground", ["version=1", "version=2,selector=other"])
 }
 
 pub fn immutable_config_map(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1,immutable=true")?;
-    replace_and_undo(namespace, "configmap wiki", "version=2,immutable=true")
+    replace_and_undo(namespace, "configmap wiki", ["version=1,immutable=true", "version=2,immutable=true"])
 }
 
 /// The undo would update the ConfigMap, and create the StatefulSet again. A policy refuses each in turn.
 pub fn refused_objects(namespace: &Namespace<'_>) -> anyhow::Result<()> {
     const STATE: &str = "get pods,statefulsets,configmaps,secrets,pvc -o \
         'jsonpath={range .items[*]}{.metadata.uid} {.metadata.generation} {.metadata.labels};{end}'";
-    install(namespace, "version=1")?;
+    let good = install(namespace, "version=1")?;
     namespace.kubectl("delete statefulset wiki --cascade=orphan")?;
     upgrade(namespace, "version=2,size=2Mi")?;
     namespace.expect(POD, "2 ruined")?;
@@ -98,7 +100,7 @@ pub fn refused_objects(namespace: &Namespace<'_>) -> anyhow::Result<()> {
         namespace.k.apply(&POLICY.replace("SPACE", namespace.name).replace("RESOURCE", resource))?;
         eventually(|| namespace.k.refused(&trial_write(namespace, resource)))?;
 
-        let undo = RecoverOutput::attempt(namespace.server, &namespace.command(UNDO))?;
+        let undo = RecoverOutput::attempt(namespace.server, &namespace.command(&good))?;
         ensure!(!undo.has_succeeded, "the undo has succeeded although {resource} are refused");
         undo.line_with("version 1 is forbidden")?;
         undo.line_with("nothing was changed")?;
@@ -108,7 +110,7 @@ pub fn refused_objects(namespace: &Namespace<'_>) -> anyhow::Result<()> {
 
     namespace.k.run("delete validatingadmissionpolicybinding no-version-1")?;
     namespace.k.until_ok(&trial_write(namespace, "statefulsets"))?;
-    check_first_revision(namespace, &namespace.recover(UNDO)?)
+    check_first_revision(namespace, &namespace.recover(&good)?)
 }
 
 /// A line for kubectl that fails while the policy holds.
@@ -116,50 +118,39 @@ fn trial_write(namespace: &Namespace<'_>, resource: &str) -> String {
     format!("-n {} label {resource} wiki version=1 --overwrite --dry-run=server", namespace.name)
 }
 
-/// After a bad upgrade, the user turns on a debug log. The first undo takes back only that.
+/// After a bad upgrade, the user turns on a debug log, and first picks the wrong backup.
 pub fn second_upgrade(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
+    let good = install(namespace, "version=1")?;
     upgrade(namespace, "version=2")?;
     namespace.expect(POD, "2 ruined")?;
-    namespace.back_up()?;
+    let bad = namespace.back_up(WIKI)?;
     upgrade(namespace, "version=2,log=debug")?;
     namespace.expect_output(POD, "echo $LOG", "debug")?;
 
-    let undo = namespace.recover(UNDO)?;
+    let undo = namespace.recover(&undo_to(&bad))?;
     namespace.expect_output(POD, "echo $VERSION $LOG", "2 info")?;
     ensure!(undo.line_with("It will run")?.contains("revision 2"), "the plan does not name revision 2");
-
-    let rows = namespace.recover("release/wiki --dry-run")?.rows()?;
-    for row in undo.rows()?.iter().filter(|row| row.has_data()) {
-        ensure!(rows.iter().any(|later| later.id == row.id), "the undo has hidden the row {row:?}");
-    }
-    choose_first_revision(namespace, &rows)
-}
-
-fn choose_first_revision(namespace: &Namespace<'_>, rows: &[BackupRow]) -> anyhow::Result<()> {
-    let good = rows.iter().rfind(|row| row.revision == "1" && row.has_data());
-    let id = &good.context("no backup of revision 1 is listed")?.id;
-    check_first_revision(namespace, &namespace.recover(&format!("{UNDO} --version {id}"))?)
+    check_first_revision(namespace, &namespace.recover(&good)?)
 }
 
 /// The same with a version that never becomes Ready, so the first undo cannot help.
 pub fn crashing_revisions(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
+    let good = install(namespace, "version=1")?;
     upgrade(namespace, "version=4")?;
     let restarts = format!("-n {} get pod {POD} -o jsonpath={{..restartCount}}", namespace.name);
     namespace.k.until(&restarts, |count| count.parse().is_ok_and(|count: u32| count > 0))?;
-    namespace.back_up()?;
+    let bad = namespace.back_up(WIKI)?;
     upgrade(namespace, "version=4,log=debug")?;
 
-    let undo = namespace.recover(UNDO)?;
-    choose_first_revision(namespace, &undo.rows()?)?;
+    let undo = RecoverOutput::attempt(namespace.server, &namespace.command(&undo_to(&bad)))?;
+    ensure!(!undo.has_succeeded && !undo.text.contains("is complete"), "a crashing application counts as recovered");
     ensure!(undo.names_stopped_workload(namespace.name), "the first undo has not named the crashing application");
-    Ok(())
+    check_first_revision(namespace, &namespace.recover(&good)?)
 }
 
 /// A scheduled backup meets a migration that is half done.
 pub fn backup_during_upgrade(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
+    let good = install(namespace, "version=1")?;
     namespace.kubectl(&format!("exec {POD} -- touch /data/hold"))?;
     let helm = &namespace.helm;
     std::thread::scope(|scope| {
@@ -170,55 +161,28 @@ pub fn backup_during_upgrade(namespace: &Namespace<'_>) -> anyhow::Result<()> {
     })?;
     namespace.expect(POD, "2 ruined")?;
 
-    let undo = namespace.recover(UNDO)?;
+    let undo = namespace.recover(&good)?;
     check_first_revision(namespace, &undo)?;
-    ensure!(undo.rows()?.iter().any(|row| row.note.contains("during an upgrade")), "the table lacks that backup");
+    ensure!(
+        namespace.rows(WIKI)?.iter().any(|row| row.note.contains("during an upgrade")),
+        "the table lacks that backup"
+    );
     Ok(())
 }
 
 /// A hook fails halfway, a scheduled backup follows, and then `helm rollback`.
 pub fn failed_hook(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
+    let good = install(namespace, "version=1")?;
     ensure!(upgrade(namespace, "version=3,migration=half-migrated,exitCode=1").is_err(), "the hook has not failed");
     namespace.server.coracle(&format!("backup now -n {} --expire", namespace.name))?;
     namespace.helm.run("rollback wiki 1")?;
     namespace.expect(POD, "1 half-migrated")?;
 
-    let undo = namespace.recover(UNDO)?;
+    let undo = namespace.recover(&good)?;
     check_first_revision(namespace, &undo)?;
-    let is_marked = undo.rows()?.iter().any(|row| row.revision == "2" && row.note.contains("failed upgrade"));
+    let is_marked = namespace.rows(WIKI)?.iter().any(|row| row.revision == "2" && row.note.contains("failed upgrade"));
     ensure!(is_marked, "the table does not show the backup of the failed upgrade");
     Ok(())
-}
-
-/// Ruins the data with an upgrade, and lets a scheduled backup follow.
-fn ruin_with_backup(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    upgrade(namespace, "version=2")?;
-    namespace.expect(POD, "2 ruined")?;
-    namespace.server.coracle(&format!("backup now -n {} --expire", namespace.name)).map(drop)
-}
-
-/// No backup has the revision to which Helm returns, and without the key the log is closed.
-pub fn rollback_without_key(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
-    upgrade(namespace, "version=3")?;
-    namespace.expect(POD, "3 precious")?;
-    ruin_with_backup(namespace)?;
-    namespace.helm.run("rollback wiki")?;
-    namespace.expect(POD, "3 ruined")?;
-
-    namespace.follow(&format!("coracle recover -n {} {UNDO}", namespace.name))?;
-    namespace.expect_output(POD, "cat /data/db", "precious")
-}
-
-pub fn rollback_over_two_upgrades(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
-    ruin_with_backup(namespace)?;
-    upgrade(namespace, "version=2,log=debug")?;
-    namespace.expect_output(POD, "echo $LOG", "debug")?;
-    namespace.helm.run("rollback wiki 1")?;
-    namespace.expect(POD, "1 ruined")?;
-    check_first_revision(namespace, &namespace.recover(UNDO)?)
 }
 
 /// Upgrades with a good migration, and returns a time before that.
@@ -243,8 +207,8 @@ pub fn early_loss(namespace: &Namespace<'_>) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    let command = output.command_for_fitting_objects("wiki")?.context("the new version runs on the old data")?;
-    check_first_revision(namespace, &namespace.follow(&command)?)
+    ensure!(output.has_taken_objects_of_data("wiki"), "the new version runs on the old data");
+    check_first_revision(namespace, &output)
 }
 
 /// Waits for a backup that nobody asks for. Each look runs a command, so the pauses are long.
@@ -261,27 +225,28 @@ pub fn late_loss(namespace: &Namespace<'_>) -> anyhow::Result<()> {
     })?;
 
     let output = lose_and_recover(namespace)?;
-    ensure!(output.command_for_fitting_objects("wiki")?.is_none(), "it warns of objects that fit");
+    ensure!(!output.has_taken_objects_of_data("wiki"), "it has set objects back that fit");
     namespace.expect(POD, "3 migrated")
 }
 
 /// The backup before a restore has the ruined data, so it must not stay the newest one.
 pub fn loss_after_undo(namespace: &Namespace<'_>) -> anyhow::Result<()> {
-    install(namespace, "version=1")?;
+    let good = install(namespace, "version=1")?;
     upgrade(namespace, "version=2")?;
     namespace.expect(POD, "2 ruined")?;
-    let rows = namespace.recover(UNDO)?.rows()?;
+    let rows = namespace.rows(WIKI)?;
+    namespace.recover(&good)?;
     namespace.expect(POD, "1 precious")?;
 
     wait_for_backup().until_blocking(|| {
-        let now = namespace.recover("release/wiki --dry-run")?.rows()?;
-        let newest = now.iter().rfind(|row| row.has_data()).context("no backup is listed")?;
+        let now = namespace.rows(WIKI)?;
+        let newest = now.last().context("no backup is listed")?;
         let is_new = rows.iter().all(|row| row.id != newest.id) && !newest.note.contains("before a restore");
         ensure!(is_new, "no backup has followed the undo");
         Ok(())
     })?;
 
     let output = lose_and_recover(namespace)?;
-    ensure!(output.command_for_fitting_objects("wiki")?.is_none(), "it warns of objects that fit");
+    ensure!(!output.has_taken_objects_of_data("wiki"), "it has set objects back that fit");
     namespace.expect(POD, "1 precious")
 }

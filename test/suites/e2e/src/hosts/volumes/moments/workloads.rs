@@ -50,14 +50,13 @@ fn deploy(namespace: &Namespace<'_>, name: &str, version: u32, claims: usize) ->
 
 pub fn take_back(namespace: &Namespace<'_>) -> anyhow::Result<()> {
     deploy(namespace, "wiki", 1, 2)?;
-    namespace.back_up()?;
+    let good = namespace.back_up("deployment/wiki")?;
     deploy(namespace, "wiki", 2, 2)?;
 
-    let undo = namespace.recover("deployment/wiki --yes")?;
+    let undo = namespace.recover(&format!("deployment/wiki --version {good} --yes"))?;
     namespace.expect("deployment/wiki", "1 schema-1 schema-1")?;
-    namespace.recover("deployment/wiki --yes")?;
-    namespace.expect("deployment/wiki", "1 schema-1 schema-1")?;
-    let rows = namespace.recover("deployment/wiki --dry-run")?.rows()?;
+
+    let rows = namespace.rows("deployment/wiki")?;
     ensure!(rows.iter().any(|row| row.note.contains("before a restore")), "the undo has no row");
 
     namespace.follow(&undo.take_back_command()?)?;
@@ -67,15 +66,16 @@ pub fn take_back(namespace: &Namespace<'_>) -> anyhow::Result<()> {
 pub fn database_beside(namespace: &Namespace<'_>) -> anyhow::Result<()> {
     deploy(namespace, "postgres", 1, 1)?;
     deploy(namespace, "wiki", 1, 1)?;
-    namespace.back_up()?;
+    let good = namespace.back_up("deployment/wiki")?;
     deploy(namespace, "wiki", 2, 1)?;
     namespace.write("deployment/postgres", "schema-2")?;
 
-    let undo = namespace.recover("deployment/wiki --yes")?;
+    let undo = namespace.recover(&format!("deployment/wiki --version {good} --yes"))?;
     namespace.expect("deployment/wiki", "1 schema-1")?;
     namespace.expect("deployment/postgres", "1 schema-2")?;
 
-    namespace.follow(&undo.command_in("keep their later data")?)?;
+    undo.line_with("keep their later data: deployment/postgres")?;
+    namespace.recover(&format!("deployment/wiki deployment/postgres --version {good} --yes"))?;
     namespace.expect("deployment/wiki", "1 schema-1")?;
     namespace.expect("deployment/postgres", "1 schema-1")
 }
