@@ -91,7 +91,7 @@ async fn both_backups_of_a_volume_are_restored() {
     let client = server.client(directory).await;
     send(&client, "POST", "/api/v1/nodes", &node.object("new")).await.unwrap();
 
-    restore(directory, &server, &["--all-namespaces"]).await;
+    restore(directory, &server, &["--namespace=notes", "data"]).await;
     let second = directory_of("data", &client, &node).await;
     let sums = Command::new("sha256sum").arg("-c").arg(directory.join("volume.sha256")).current_dir(&second).output();
     let sums = String::from_utf8(sums.unwrap().stdout).unwrap();

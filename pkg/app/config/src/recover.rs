@@ -7,6 +7,7 @@ use clap::{Arg, Args};
 
 use crate::offsite::SourceOptions;
 use crate::snapshots::SnapshotDirectoryOptions;
+use crate::volumes::{BackupPlaceOptions, parse_claim_name};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -66,7 +67,7 @@ pub struct RecoverOptions {
     #[arg(long, value_name = "NAMESPACE", value_parser = parse_namespace)]
     pub into: Option<String>,
     /// Restore the PVC into a new one of this name, and leave the original alone
-    #[arg(long = "as", value_name = "NAME", conflicts_with = "into")]
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "into", value_parser = parse_claim_name)]
     pub new_claim: Option<String>,
     /// Restore the PVC on this node
     #[arg(long, value_name = "NODE", conflicts_with = "into")]
@@ -99,6 +100,30 @@ pub struct RecoverOptions {
     /// Further applications of the namespace that go back together with the first, such as its database
     #[arg(value_name = "KIND/NAME", help_heading = None)]
     pub others: Vec<String>,
+}
+
+impl RecoverOptions {
+    /// For the commands of `coracle volume`, which ask no question.
+    pub fn confirmed(kubeconfig: PathBuf, place: BackupPlaceOptions) -> Self {
+        let BackupPlaceOptions { data_dir, snapshot_dir, bucket } = place;
+        Self {
+            namespace: None,
+            version: None,
+            into: None,
+            new_claim: None,
+            node: None,
+            salvage: false,
+            names_a_store: false,
+            yes: true,
+            dry_run: false,
+            rehearsal: false,
+            machine_is_off: false,
+            secrets_encryption_key_file: None,
+            places: SnapshotDirectoryOptions { config: None, data_dir, snapshot_dir, node_name: None, kubeconfig },
+            source: SourceOptions { file: None, to: None, line: None, recovery_key: None, bucket },
+            others: Vec::new(),
+        }
+    }
 }
 
 fn parse_namespace(text: &str) -> Result<String, &'static str> {

@@ -45,6 +45,11 @@ fn parse_memory(text: &str) -> Result<u64, String> {
     }
 }
 
+pub(crate) fn parse_claim_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = apimachinery::validation::is_dns1123_subdomain(text).is_empty();
+    is_valid.then(|| text.to_owned()).ok_or("not the name of a PVC")
+}
+
 #[derive(Clone, Debug, Args)]
 pub struct VolumeArguments {
     /// Configuration file of the server, used to find its kubeconfig and its backups [default: /etc/coracle/config.yaml if
@@ -77,7 +82,7 @@ pub enum VolumeCommand {
         #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
         output: ListFormat,
     },
-    /// Back up PVCs now
+    /// Back up the PVCs of a namespace now, as `coracle backup now` does, but take no snapshot
     Backup {
         #[command(flatten)]
         selection: ClaimSelection,
@@ -88,7 +93,7 @@ pub enum VolumeCommand {
         #[arg(long)]
         expire: bool,
     },
-    /// List the backups, also those of deleted PVCs
+    /// List only the backups among the versions of `coracle backup ls`
     Backups {
         /// Only this PVC
         #[arg(value_name = "PVC")]
@@ -121,6 +126,8 @@ pub enum VolumeCommand {
         /// Declare that the lost machine is off, and remove its pods of these PVCs
         #[arg(long)]
         machine_is_off: bool,
+        #[command(flatten)]
+        place: BackupPlaceOptions,
     },
     /// Take one of a volume's two versions, or the data that a restore has replaced, and set the other aside
     Choose {
@@ -130,6 +137,8 @@ pub enum VolumeCommand {
         /// The node whose directory the pods get
         #[arg(long, value_name = "NODE")]
         node: String,
+        #[command(flatten)]
+        place: BackupPlaceOptions,
     },
     /// Give PVCs a standby copy, change its settings, or remove it
     Standby(StandbyOptions),
@@ -147,6 +156,8 @@ pub enum VolumeCommand {
         /// Name of the PVC
         #[arg(value_name = "PVC")]
         claim: String,
+        #[command(flatten)]
+        place: BackupPlaceOptions,
     },
     /// Accept a PVC as it is: with lost writes, without an earlier backup, or with an empty directory for missing data;
     /// deletes nothing
@@ -165,18 +176,15 @@ pub enum VolumeCommand {
     },
     /// Print the password with which restic opens the backups of a volume
     Password {
-        /// Name from `coracle volume backups`
+        /// Name of the volume, from `coracle backup ls -o json`
         volume: String,
         #[command(flatten)]
         place: BackupPlaceOptions,
     },
     /// Delete all backups of a volume that no longer exists or has opted out
     DeleteBackups {
-        /// Name from `coracle volume backups`
+        /// Name of the volume, from `coracle backup ls -o json`
         volume: String,
-        /// Delete only this backup, also of a volume in use; `coracle volume backups` shows the IDs
-        #[arg(long, value_name = "ID")]
-        id: Option<String>,
         #[command(flatten)]
         place: BackupPlaceOptions,
     },
@@ -197,16 +205,17 @@ pub struct ClaimSelection {
 
 #[derive(Clone, Debug, Args)]
 pub struct RestoreOptions {
-    #[command(flatten)]
-    pub selection: ClaimSelection,
+    /// Names of PVCs
+    #[arg(value_name = "PVC", required = true)]
+    pub claims: Vec<String>,
     /// Take the last backup up to this time, such as 2030-01-31T14:05:09Z
     #[arg(long, value_name = "TIME", default_value = "latest", value_parser = parse_moment)]
     pub time: RestorePoint,
     /// Take this version from `coracle backup ls`, and set the PVC's data aside: a backup, the standby copy or a directory
-    #[arg(long, value_name = "ID", conflicts_with_all = ["all", "all_namespaces", "time", "from_volume"])]
+    #[arg(long, value_name = "ID", conflicts_with = "time")]
     pub version: Option<String>,
     /// Restore one PVC under this name, and leave the original alone
-    #[arg(long = "as", value_name = "PVC", conflicts_with_all = ["all", "all_namespaces"])]
+    #[arg(long = "as", value_name = "PVC", value_parser = parse_claim_name)]
     pub new_name: Option<String>,
     /// The node that gets the volumes [default: each volume's own if it is there, and otherwise another]
     #[arg(long, value_name = "NODE")]
@@ -214,13 +223,7 @@ pub struct RestoreOptions {
     /// Also restore volumes that have data: restart their pods, and set that data aside
     #[arg(long)]
     pub replace: bool,
-    /// Take only backups of this volume, if the PVC has had several
-    #[arg(long, value_name = "VOLUME", conflicts_with_all = ["all", "all_namespaces"])]
-    pub from_volume: Option<String>,
-    /// Also restore the other PVCs of the same pods, from the same instant
-    #[arg(long, conflicts_with_all = ["alone", "new_name"])]
-    pub together: bool,
-    /// Accept without a warning that the PVCs of a pod show different instants
+    /// Leave the other PVCs of the same pods as they are. Otherwise they go back to the same instant
     #[arg(long)]
     pub alone: bool,
     /// Restore the intact files of a damaged backup, and list the others

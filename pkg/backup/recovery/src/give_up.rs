@@ -46,6 +46,17 @@ impl GiveUp {
         })
     }
 
+    /// Only rolls back the running operations that concern one PVC.
+    pub fn for_claim(mut self, claim: &str) -> Self {
+        self.operations.retain(|operation| {
+            let spec = &operation.spec;
+            let named = if spec.new_claim.is_some() { spec.new_claim.as_slice() } else { &spec.claims };
+            let mut names = named.iter().chain(operation.status.claims.iter().map(|plan| &plan.claim));
+            !operation.status.step.has_ended() && names.any(|name| name == claim)
+        });
+        Self { recoveries: Vec::new(), objects: WritePlan::default(), ..self }
+    }
+
     pub fn has_work(&self) -> bool {
         !self.recoveries.is_empty() || !self.operations.is_empty() || self.objects.is_held_already()
     }

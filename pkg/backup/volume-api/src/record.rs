@@ -16,6 +16,7 @@ use crate::job::Progress;
 use crate::location::VolumeLocation;
 use crate::stamp::timeline::{NewerData, TimelinePoint};
 use crate::stamp::{DataVersion, is_default};
+use crate::timelines::BackupLabel;
 use crate::upgrades::UpgradeState;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -276,9 +277,6 @@ pub struct BackupDescription {
     pub claim: PersistentVolumeClaim,
     /// The names of the other claims of the same instant.
     pub with: Vec<String>,
-    /// The namespace's other bound local volumes at that time. `None` in backups of version 0.3.0.
-    #[serde(default)]
-    pub neighbours: Option<Vec<String>>,
     #[serde(default)]
     pub version: Option<DataVersion>,
     #[serde(default)]
@@ -297,6 +295,9 @@ pub struct BackupDescription {
     /// The node adds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<TimelinePoint>,
+    /// The server adds it, with [`BackupLabel::attach`].
+    #[serde(default, skip_serializing)]
+    pub label: Option<BackupLabel>,
     /// The ID of the file with the backup's [`crate::backup_objects`]. `None` in the backups of version 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<String>,

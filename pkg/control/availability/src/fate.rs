@@ -241,14 +241,9 @@ impl FailoverObstacle {
                 format!("the data of its PVC {:?} is only on this node and in the backup of {}", copy.claim, copy.time),
                 format!("{RECOVER}; for the future, use the class standby"),
             ),
-            Self::StandbyVolume(copy, why) => explained(
-                "Standby",
-                format!("it could start from {}, but {why}", copy.describe_standby()),
-                format!(
-                    "{RECOVER}; for only this pod, `coracle volume promote -n {} {} --machine-is-off`",
-                    copy.namespace, copy.claim
-                ),
-            ),
+            Self::StandbyVolume(copy, why) => {
+                explained("Standby", format!("it could start from {}, but {why}", copy.describe_standby()), RECOVER)
+            }
             Self::StandbyMisfit(copy, why) => copy.explain_misfit(why),
             Self::AttachedVolume(claim) => explained(
                 "AttachedVolume",

@@ -26,7 +26,7 @@ const COMMON_FLAGS: [&str; 13] = [
 const RARE_BACKUP_FLAGS: [&str; 6] =
     ["config", "data-dir", "snapshot-dir", "node-name", "secrets-encryption-key-file", "line"];
 /// `coracle backup` and `recover` do the everyday work of the others.
-const COMMON_VOLUME_COMMANDS: [&str; 3] = ["ls", "move", "standby"];
+const COMMON_VOLUME_COMMANDS: [&str; 5] = ["ls", "move", "standby", "acknowledge", "unlock"];
 const AFTER_BACKUP: &str = "\
 `coracle recover` brings back an application, the data of a lost node, or everything.
 `coracle volume move` moves a PVC's data to another node.

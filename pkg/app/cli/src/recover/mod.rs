@@ -9,11 +9,12 @@ mod service;
 
 use anyhow::{Context as _, bail, ensure};
 use backup::rehearsal;
+use client::ObjectKey;
 use config::recover::RecoverOptions;
 use futures::future::LocalBoxFuture;
-use recovery::RunningCluster;
 use recovery::effects::journal::RecoveryJournal;
 use recovery::plan::objects::{NAMESPACE, ObjectName};
+use recovery::{GiveUp, RunningCluster};
 use volume_api::volume_operation::VolumeOperation;
 
 pub use self::report::TerminalObserver;
@@ -50,6 +51,15 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
 pub(crate) async fn run_operations(options: RecoverOptions, wanted: Vec<VolumeOperation>) -> anyhow::Result<()> {
     let request = RecoveryRequest::open(options)?;
     running::operations(&request, &request.connect().await?, &wanted).await
+}
+
+/// Rolls back the running operations of one PVC, as `--version current` does for a namespace.
+pub(crate) async fn cancel_operations(options: RecoverOptions, claim: &ObjectKey) -> anyhow::Result<()> {
+    let request = RecoveryRequest::open(options)?;
+    let running = request.connect().await?;
+    let plan = GiveUp::of(&request.context, &running, &claim.namespace).await?.for_claim(&claim.name);
+    ensure!(plan.has_work(), "no move, restore or promotion of {claim} is under way");
+    Ok(plan.run(&request.context, &running).await?)
 }
 
 /// The store is replaced only if the argument names its successor.

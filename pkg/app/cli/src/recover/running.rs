@@ -1,6 +1,6 @@
 //! The recoveries that keep the store: of an application, of a namespace, and of missing data.
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use backup_coverage::RunningWorkload;
 use backup_coverage::unfinished::way_out;
 use component_base::programs::shell_word;
@@ -13,7 +13,7 @@ use recovery::facts::{deletions, volumes};
 use recovery::plan::data::{DataPlacement, DataPlan, id_at};
 use recovery::plan::objects::{NAMESPACE, ObjectName, command_for, listed};
 use recovery::{BackupList, MissingData, RecoveryError, RunningCluster, Undo, UndoRequest, Wanted, effects};
-use volume_api::volume_operation::VolumeOperation;
+use volume_api::volume_operation::{OperationAction, VolumeOperation};
 
 use super::report;
 use super::request::{RecoveryRequest, key_advice};
@@ -225,7 +225,13 @@ pub async fn operations(
     let plan = MissingData::alone(volumes::plan_operations(&request.context, running, &id, wanted).await?);
     report::print_missing(&plan, None);
     plan.data.check_refusals().context("nothing was changed")?;
-    if !plan.has_work() || !request.confirm()? {
+    if !plan.has_work() {
+        // A script must not take this for a restore.
+        let spares_data = |it: &VolumeOperation| it.spec.action == OperationAction::Restore && !it.spec.replace;
+        ensure!(
+            !wanted.iter().any(spares_data),
+            "nothing was changed: each PVC has data, which only --replace sets aside"
+        );
         return Ok(());
     }
     back_up_first(running, &plan.data, &id).await?;

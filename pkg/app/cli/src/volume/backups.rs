@@ -8,22 +8,19 @@ use backup::keeper::snapshot_directory;
 use bytesize::ByteSize;
 use client::{Api, Client, ObjectKey, raw};
 use config::offsite::read_recovery_key;
-use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
 use join::protocol::ClusterInfoResponse;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PostParams;
 use offsite::RecoveryKey;
-use serde_json::json;
-use volume_api::catalogue::{BackupListing, BackupOrigin, KeyedRepository};
+use volume_api::catalogue::{BackupListing, KeyedRepository};
 use volume_api::files::RepositoryName;
 use volume_api::keys;
-use volume_api::timelines::{BackupLabel, TimelineLabel};
+use volume_api::timelines::TimelineLabel;
 use volume_api::volume::LocalVolume;
 use volume_relay::{BackupPlace, BackupShelf, ShelvedBackup};
 
 use super::cluster::{VolumeCluster, explain};
-use crate::output::print_table;
 use crate::snapshot::volume_place::{elsewhere, place};
 
 pub struct BackupCatalogue {
@@ -36,37 +33,9 @@ pub struct BackupCatalogue {
     is_rehearsal: bool,
 }
 
-fn kind(backup: &ShelvedBackup) -> Option<&'static str> {
-    backup.copy.backup.label.as_ref().map(BackupLabel::kind)
-}
-
-fn state(backup: &ShelvedBackup) -> &'static str {
-    match backup.origin {
-        _ if backup.copy.backup.is_damaged => "damaged",
-        BackupOrigin::Own => "own",
-        BackupOrigin::Foreign => "other-cluster",
-        BackupOrigin::Dropped => "other-line",
-    }
-}
-
 /// The volume of a repository, if it gets further backups there.
 fn in_use<'a>(cluster: &'a VolumeCluster, name: &RepositoryName) -> Option<&'a LocalVolume> {
     cluster.volume(&name.volume).filter(|it| it.is_bound() && it.claim == name.claim && !it.record.is_excluded)
-}
-
-fn table_row(backup: &ShelvedBackup) -> [String; 9] {
-    let ShelvedBackup { repository, copy, .. } = backup;
-    [
-        repository.claim.namespace.to_string(),
-        repository.claim.name.to_string(),
-        apimachinery::time::format(copy.backup.time),
-        ByteSize(copy.bytes).to_string(),
-        copy.method.as_str().to_owned(),
-        repository.volume.clone(),
-        backup.id.clone(),
-        kind(backup).unwrap_or("-").to_owned(),
-        state(backup).to_owned(),
-    ]
 }
 
 impl BackupCatalogue {
@@ -103,48 +72,13 @@ impl BackupCatalogue {
         Ok(self.shelf().listing(claims, &self.secret).await?)
     }
 
-    pub async fn print(&self, cluster: &VolumeCluster, claim: Option<&str>, output: ListFormat) -> anyhow::Result<()> {
-        let mut names = self.repositories.clone();
-        names.retain(|name| cluster.shows(&name.claim) && claim.is_none_or(|it| name.claim.name == it));
-        let found = self.shelf().contents(&names, &self.secret).await?;
-        for warning in &found.warnings {
-            eprintln!("warning: {warning}");
-        }
-        for (name, why) in &found.unreadable {
-            eprintln!("warning: PVC {}: {why}", name.claim);
-        }
-
-        if let Some(elsewhere) = &self.elsewhere {
-            eprintln!("warning: {elsewhere}");
-        }
-
-        if output == ListFormat::Json {
-            let rows: Vec<_> = found.backups.iter().map(|backup| self.json_row(backup)).collect();
-            println!("{}", serde_json::to_string_pretty(&rows)?);
-        } else if self.elsewhere.is_none() {
-            let head = ["NAMESPACE", "CLAIM", "TIME", "SIZE", "METHOD", "VOLUME", "ID", "KIND", "STATE"];
-            print_table(head, found.backups.iter().map(table_row));
-        }
-        ensure!(found.unreadable.is_empty(), "the backups of {} volumes cannot be read", found.unreadable.len());
-        Ok(())
-    }
-
-    fn json_row(&self, backup: &ShelvedBackup) -> serde_json::Value {
-        let ShelvedBackup { repository: name, copy, .. } = backup;
-        let label = copy.backup.label.as_ref();
-        json!({"namespace": *name.claim.namespace, "claim": *name.claim.name, "volume": name.volume,
-               "repository": self.place.location(&name.to_string()), "id": backup.id, "time": copy.backup.time,
-               "method": copy.method, "files": copy.files, "bytes": copy.bytes, "kind": kind(backup),
-               "state": state(backup), "line": label.map(|it| &it.timeline.id), "epoch": label.map(|it| it.epoch)})
-    }
-
     /// A volume that was bound to another claim has a repository for each.
     fn repositories_of(&self, volume: &str) -> anyhow::Result<Vec<&RepositoryName>> {
         let found: Vec<_> =
             self.repositories.iter().filter(|it| it.volume == volume || it.to_string() == volume).collect();
         ensure!(
             !found.is_empty(),
-            "{} has no backups of a volume {volume}; see `coracle volume backups`",
+            "{} has no backups of a volume {volume}; see `coracle backup ls -o json`",
             self.place.location("")
         );
         Ok(found)
@@ -163,21 +97,14 @@ impl BackupCatalogue {
         Ok(())
     }
 
-    /// Deletes the backup with this ID, or all of the volume.
-    pub async fn delete(&self, cluster: &VolumeCluster, volume: &str, id: Option<&str>) -> anyhow::Result<()> {
+    /// Deletes all backups of a volume. Those of the other PVCs stay.
+    pub async fn delete(&self, cluster: &VolumeCluster, volume: &str) -> anyhow::Result<()> {
         let names: Vec<RepositoryName> = self.repositories_of(volume)?.into_iter().cloned().collect();
-        let mut backups = self.backups_in(&names).await?;
-        backups.retain(|backup| id.is_none_or(|id| backup.id == id));
-        if let Some(id) = id {
-            ensure!(backups.len() == 1, "the volume {volume} has no backup {id}; see `coracle volume backups`");
-            return self.delete_backups(cluster, &backups).await;
-        }
-
-        self.check_timelines(&backups).await?;
+        self.check_timelines(&self.backups_in(&names).await?).await?;
         for name in &names {
             ensure!(
                 in_use(cluster, name).is_none(),
-                "the PVC {} still has this volume, and gets further backups; --id deletes a single one",
+                "the PVC {} still has this volume, and gets further backups; `coracle backup delete` deletes a single one",
                 name.claim
             );
             self.shelf().delete_all(&self.keyed(name)).await?;

@@ -13,7 +13,6 @@ use volume_plan::survey::{self, observed};
 use volume_plan::{ClusterFacts, disks};
 
 use super::cluster::{VolumeCluster, explain};
-use super::prune::prune_command;
 pub use super::row::VolumeRow;
 use crate::output::{print_table, printable};
 
@@ -59,9 +58,11 @@ pub async fn print(cluster: &VolumeCluster, output: ListFormat) -> anyhow::Resul
     {
         for old in old_directories.iter().filter(|old| old.is_set_aside) {
             let key = ObjectKey::new(&namespace, &claim);
-            let until = old.remove_at.map_or(format!("you run `{}`", prune_command(&key)), apimachinery::time::format);
             let id = volumes.get(index).and_then(|volume| survey::version_id(&facts, volume, old));
-            let command = restore_command(&key, id.as_deref().unwrap_or("ID"));
+            let id = id.as_deref().unwrap_or("ID");
+            let until =
+                old.remove_at.map_or(format!("you run `coracle backup delete {id}`"), apimachinery::time::format);
+            let command = restore_command(&key, id);
             notes.push(format!(
                 "another version of {namespace}/{claim} is in {} on {}; `{command}` restores it, until {until}",
                 old.path.display(),

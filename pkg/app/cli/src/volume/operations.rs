@@ -8,9 +8,7 @@ use component_base::Shutdown;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{DeleteParams, ObjectMeta, PostParams, Preconditions};
 use tokio::time::Instant;
-use volume_api::volume_operation::{
-    DataSource, NoController, OperationAction, OperationStatus, OperationStep, VolumeOperation,
-};
+use volume_api::volume_operation::{NoController, OperationAction, OperationStatus, OperationStep, VolumeOperation};
 
 use super::cluster::explain;
 use super::progress::{ProgressLine, operation_activity};
@@ -51,7 +49,7 @@ fn fail(operation: &mut VolumeOperation, message: &str) {
     message.clone_into(&mut operation.status.message);
 }
 
-pub fn api(client: &Client, namespace: &str) -> Api<VolumeOperation> {
+fn api(client: &Client, namespace: &str) -> Api<VolumeOperation> {
     Api::namespaced(client.clone(), namespace)
 }
 
@@ -102,11 +100,7 @@ pub async fn follow(client: &Client, operations: &mut [VolumeOperation], on_end:
     while !waiting.is_empty() {
         line.wait_for(changes.next()).await?;
         for operation in &mut waiting {
-            let had_plan = !operation.status.claims.is_empty();
             refresh(client, &informer, operation).await;
-            if !had_plan && operation.spec.action == OperationAction::Restore {
-                line.suspend(|| announce(operation));
-            }
             has_controller |= operation.status != OperationStatus::default() || operation.metadata.finalizers.is_some();
         }
 
@@ -132,15 +126,6 @@ pub async fn follow(client: &Client, operations: &mut [VolumeOperation], on_end:
         }
     }
     Ok(())
-}
-
-fn announce(restore: &VolumeOperation) {
-    for plan in &restore.status.claims {
-        if let DataSource::Backup { time, .. } = plan.source {
-            let time = apimachinery::time::format(time);
-            eprintln!("Restoring {}/{} on {} from the backup of {time}.", restore.namespace(), plan.claim, plan.node);
-        }
-    }
 }
 
 async fn refresh(client: &Client, informer: &Informer<VolumeOperation>, operation: &mut VolumeOperation) {

@@ -9,9 +9,7 @@ use client::{Cached as _, ObjectKey};
 use indicatif::ProgressBar;
 use volume_api::job::Progress;
 use volume_api::volume::LocalVolume;
-use volume_api::volume_operation::{
-    ClaimPlan, DataSource, OperationAction, OperationStatus, OperationStep, VolumeOperation,
-};
+use volume_api::volume_operation::{OperationStatus, OperationStep, VolumeOperation};
 
 use crate::output::printable;
 
@@ -83,8 +81,6 @@ impl ProgressLine {
 /// The results of one command. A single failure becomes the command's error; all other results get a line.
 #[derive(Default)]
 pub struct Tally {
-    /// A restore may leave a volume with data alone, so that a second run for all claims goes on where the first stopped.
-    pub accepts_data: bool,
     successes: usize,
     failures: Vec<String>,
 }
@@ -104,33 +100,15 @@ impl Tally {
 
     pub fn add_operation(&mut self, ended: &VolumeOperation) {
         if ended.status.claims.iter().all(|plan| plan.message.is_empty()) {
-            return self.add_refusal(ended, &ended.status.message);
+            for claim in &ended.spec.claims {
+                self.add(&ObjectKey::new(ended.namespace(), claim), Err(ended.status.message.clone()));
+            }
+            return;
         }
         for plan in &ended.status.claims {
-            if ended.status.step == OperationStep::Complete {
-                self.add_plan(ended, plan);
-            } else {
-                self.add(&ObjectKey::new(ended.namespace(), &plan.claim), Err(plan.message.clone()));
-            }
-        }
-    }
-
-    /// Adds a plan that was carried out.
-    fn add_plan(&mut self, operation: &VolumeOperation, plan: &ClaimPlan) {
-        let spec = &operation.spec;
-        let wants_backup = spec.action == OperationAction::Restore && spec.claims.contains(&plan.claim);
-        let lacks_backup = plan.source == DataSource::Empty || !plan.has_work() && !plan.rebinds;
-        let has_failed = wants_backup && lacks_backup && !self.accepts_data;
-        let message = plan.message.clone();
-        self.add(
-            &ObjectKey::new(operation.namespace(), &plan.claim),
-            if has_failed { Err(message) } else { Ok(message) },
-        );
-    }
-
-    pub fn add_refusal(&mut self, operation: &VolumeOperation, why: &str) {
-        for claim in &operation.spec.claims {
-            self.add(&ObjectKey::new(operation.namespace(), claim), Err(why.to_owned()));
+            let message = plan.message.clone();
+            let result = if ended.status.step == OperationStep::Complete { Ok(message) } else { Err(message) };
+            self.add(&ObjectKey::new(ended.namespace(), &plan.claim), result);
         }
     }
 

@@ -1,7 +1,7 @@
-//! `coracle volume prune`: deletes the directories that were set aside, and the data of volumes that no longer exist.
+//! Finds and deletes the directories that were set aside, and the data of volumes that no longer exist.
 
 use anyhow::ensure;
-use client::{Api, Cached as _, ObjectKey};
+use client::{Api, Cached as _};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::api::ListParams;
 use volume_api::inventory::{self, DataRole, HeldData};
@@ -23,14 +23,7 @@ pub struct Leftover {
     pub obstacle: Option<String>,
 }
 
-/// The claim of an old directory may be unknown.
-pub fn prune_command(claim: &ObjectKey) -> String {
-    if claim.name.is_empty() {
-        return "coracle volume prune".to_owned();
-    }
-    format!("coracle volume prune -n {} {}", claim.namespace, claim.name)
-}
-
+/// `coracle volume prune`: does what `coracle backup delete` does, for all directories that may go.
 pub async fn run(cluster: &VolumeCluster, claims: &[String], is_confirmed: bool) -> anyhow::Result<()> {
     let (facts, mut offered) = find(cluster, claims).await?;
     for node in facts.nodes.keys().filter(|node| !facts.has_reported(node)) {

@@ -12,14 +12,13 @@ use volume_api::job::CopyMethod;
 use volume_api::record::Beginning;
 use volume_api::standby::{INTERVAL, PARAMETERS, StandbySettings, StandbySettingsError};
 use volume_api::volume::{self, LocalVolume};
-use volume_api::volume_operation::OperationSpec;
+use volume_api::volume_operation::{OperationAction, OperationSpec};
 use volume_plan::disks::{self, DataVerdict, StandbyCopy};
 use volume_plan::survey;
 use volume_plan::{ClusterFacts, observe};
 
 use super::cluster::{VolumeCluster, explain};
 use super::progress::Tally;
-use super::prune::prune_command;
 use super::{follow, requests};
 use crate::output::printable;
 
@@ -144,11 +143,14 @@ pub async fn standby(cluster: &VolumeCluster, options: &StandbyOptions) -> anyho
 /// Removes all that waits for a person from the record, and returns a line for each.
 fn clear(volume: &mut LocalVolume) -> Vec<String> {
     let is_checked = volume.expected_birth().is_some();
-    let prune = prune_command(&volume.claim);
     let record = &mut volume.record;
     let mut lines: Vec<_> = record.writes_lost.take().into_iter().chain(record.restored.take()).collect();
     for old in record.old_directories.extract_if(.., |old| old.is_set_aside && old.remove_at.is_none()) {
-        lines.push(format!("{} on {} stays until `{prune}`", old.path.display(), old.node));
+        lines.push(format!(
+            "{} on {} stays until you delete it with `coracle backup delete`",
+            old.path.display(),
+            old.node
+        ));
     }
     for node in std::mem::take(&mut record.unheard) {
         lines.push(format!("{node} has not reported, and may have newer data"));
@@ -186,12 +188,7 @@ pub async fn acknowledge(cluster: &VolumeCluster, claim: &str) -> anyhow::Result
     }
 
     if let Some(StandbyCopy { node, .. }) = disks::standby_copy(&facts, volume) {
-        bail!(
-            "the data of {key} is missing, but {node} has a standby copy; `coracle recover` takes it, and \
-             `coracle volume choose -n {} {claim} --node {}` starts with an empty directory",
-            key.namespace,
-            volume.node
-        );
+        bail!("the data of {key} is missing, but {node} has a standby copy; `coracle recover` takes it");
     }
     // The person may have come for the other notice, and know nothing of this loss.
     if volume.record.writes_lost.is_some() || !volume.record.unheard.is_empty() {
@@ -199,7 +196,8 @@ pub async fn acknowledge(cluster: &VolumeCluster, claim: &str) -> anyhow::Result
             "the data of {key} is missing too; run `coracle recover`, or repeat this command to start with an empty directory"
         );
     }
-    requests::choose_directory(cluster, claim, &volume.node).await
+    // The choice of a node without a directory gives the volume an empty one.
+    requests::run(cluster, &requests::towards(OperationAction::Choose, &[claim.to_owned()], &volume.node)).await
 }
 
 #[cfg(test)]

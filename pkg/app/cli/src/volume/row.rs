@@ -9,7 +9,6 @@ use volume_plan::ClusterFacts;
 use volume_plan::{survey, versions};
 
 use super::progress::{operation_activity, record_activity};
-use super::prune::prune_command;
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -85,9 +84,10 @@ impl VolumeRow {
     pub fn of_orphan(facts: &ClusterFacts, node: &str, held: &HeldData) -> Self {
         let claim = survey::claim_of(facts, held);
         let path = survey::path_of(held).display().to_string();
-        let command = data_report::restore_command(&claim, &versions::id_of(facts, node, held));
+        let id = versions::id_of(facts, node, held);
+        let command = data_report::restore_command(&claim, &id);
         let way_back = if held.stamp.is_some() { format!("`{command}` restores it, and ") } else { String::new() };
-        let note = format!("{path} on {node} is orphaned; {way_back}`{}` deletes it", prune_command(&claim));
+        let note = format!("{path} on {node} is orphaned; {way_back}`coracle backup delete {id}` deletes it");
         Self {
             namespace: claim.namespace.into(),
             claim: claim.name.into(),

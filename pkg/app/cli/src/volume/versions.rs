@@ -1,24 +1,22 @@
-//! Lists the versions of claims, and restores one of them.
+//! Lists the versions of claims.
 
 use anyhow::{bail, ensure};
 use apimachinery::stored_time::is_in_future;
 use apimachinery::time::format;
 use bytesize::ByteSize;
 use client::{Client, ObjectKey};
+use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
 use jiff::Timestamp;
 use serde::Serialize;
 use volume_api::backup_objects::BackupOccasion;
 use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::data_report::restore_command;
-use volume_api::volume_operation::{OperationSpec, VolumeOperation};
 use volume_plan::versions::{self, ClaimVersion, VersionData, VersionKind};
-use volume_plan::{ClusterFacts, Refusal, observe, survey};
+use volume_plan::{ClusterFacts, observe, survey};
 
 use super::backups::BackupCatalogue;
-use super::cluster::{VolumeCluster, explain};
-use super::progress::Tally;
-use super::requests;
+use super::cluster::explain;
 use crate::output::{print_table, printable};
 
 #[derive(Clone, Serialize)]
@@ -44,8 +42,10 @@ impl VersionRow {
         let volume = facts.volume_of(claim);
         let mut old_directories = volume.iter().flat_map(|volume| &volume.record.old_directories);
         let occasion = backup.and_then(|entry| entry.description.occasion);
+        let label = backup.and_then(|entry| entry.description.label.as_ref());
         let notes = [
             (occasion.is_some(), occasion.map_or("", BackupOccasion::describe)),
+            (occasion.is_none() && label.is_some_and(|label| label.is_requested), "stays until deleted"),
             (backup.is_some_and(|entry| entry.is_damaged), "damaged"),
             (backup.is_some_and(|entry| entry.origin == BackupOrigin::Foreign), "from another cluster"),
             (held.is_some_and(|held| held.is_empty), "empty"),
@@ -129,6 +129,16 @@ impl VersionList {
         Ok(Self { rows, claims, outcome })
     }
 
+    /// `coracle volume backups`.
+    pub fn print_backups(mut self, output: ListFormat) -> anyhow::Result<()> {
+        self.rows.retain(|row| row.kind == VersionKind::Backup.as_str());
+        match output {
+            ListFormat::Json => println!("{}", serde_json::to_string_pretty(&self.rows)?),
+            ListFormat::Table => self.print(),
+        }
+        self.outcome
+    }
+
     pub fn print(&self) {
         if self.rows.is_empty() {
             if self.outcome.is_ok() {
@@ -163,44 +173,4 @@ fn warn_of_gaps(facts: &ClusterFacts) {
     for (name, why) in &facts.backups.unreadable {
         eprintln!("warning: PVC {}: {}", name.claim, printable(why));
     }
-}
-
-/// Fails for an unknown version, so that a typing error creates no namespace. Returns a text for each claim that is left out.
-pub async fn check(
-    client: &Client,
-    place: &BackupPlaceOptions,
-    namespace: &str,
-    spec: &OperationSpec,
-) -> anyhow::Result<Vec<String>> {
-    let ([name], Some(id)) = (&spec.claims[..], spec.version()) else { bail!("--version takes one PVC") };
-    let claim = ObjectKey::new(namespace, name);
-    let mut facts = observe::read(client, Some(namespace)).await.map_err(explain)?;
-    if facts.volume_of(&claim).is_some_and(|volume| volume.record.granted.is_some()) {
-        return Ok(Vec::new());
-    }
-
-    let group = volume_plan::with_partners(&facts, namespace, &OperationSpec { alone: false, ..spec.clone() }).concat();
-    let group: Vec<_> = group.iter().map(|name| ObjectKey::new(namespace, name)).collect();
-    if versions::find(&facts, &claim, id).is_none() {
-        facts.backups = read_backups(client, place, &|key| group.contains(key)).await?;
-    }
-    let Some(version) = versions::find(&facts, &claim, id) else {
-        warn_of_gaps(&facts);
-        bail!(Refusal::NoVersion(claim, id.to_owned()));
-    };
-
-    let warning = |other: &ObjectKey| {
-        let remedy = versions::counterpart(&facts, other, &version)
-            .map(|own| format!("; `{}` takes it to the same instant", restore_command(other, &own.id)));
-        format!("{other} shares a pod with {name}, and stays as it is{}", remedy.unwrap_or_default())
-    };
-    let mixes_instants = spec.alone && version.kind != VersionKind::Current;
-    Ok(group.iter().filter(|other| mixes_instants && **other != claim).map(warning).collect())
-}
-
-pub async fn submit(cluster: &VolumeCluster, spec: OperationSpec) -> anyhow::Result<()> {
-    let mut tally = Tally::default();
-    // A claim that has the version already is no failure.
-    tally.accepts_data = spec.replace;
-    requests::submit(cluster, vec![VolumeOperation::new(cluster.namespace(), spec)], tally).await
 }

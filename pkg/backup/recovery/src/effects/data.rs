@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::api::{ListParams, PostParams};
 use volume_api::backup_request::BackupLifetime;
 use volume_api::volume::LocalVolume;
-use volume_api::volume_operation::{DataSource, VolumeOperation};
+use volume_api::volume_operation::{DataSource, OperationAction, VolumeOperation};
 use volume_api::{keys, volume};
 
 use crate::context::{Patience, RecoveryContext};
@@ -101,7 +101,8 @@ pub fn run<'a>(
         for (ended, planned) in context.observer.run(client, wanted).await?.iter().zip(&plan.operations) {
             let actual = results(ended);
             let found: Vec<_> = planned.promised.iter().filter_map(|it| it.breach(&actual, ended.spec.time)).collect();
-            if found.is_empty() {
+            // A promotion asks nobody, so its loss stays to be acknowledged.
+            if found.is_empty() && ended.spec.action != OperationAction::Promote {
                 accept_loss(client, ended).await?;
             }
             breaches.extend(found);

@@ -86,6 +86,10 @@ pub fn plan_operations<'a>(
         for operation in wanted {
             sources.extend(operation.spec.claims.iter().map(|name| ObjectKey::new(operation.namespace(), name)));
         }
+        // A promotion and a choice work while the bucket is out of reach.
+        if wanted.iter().all(|it| matches!(it.spec.action, OperationAction::Promote | OperationAction::Choose)) {
+            sources.clear();
+        }
         let plan = |facts: &ClusterFacts, _: &[VolumeOperation]| DataPlan::of_operations(facts, id, wanted);
         VolumeReader { context, running, namespace: None, new_volumes: &[] }.settled_plan(&sources, &plan).await
     })

@@ -255,19 +255,22 @@ fn a_class_fills_a_claim_that_is_created_again() {
 #[test]
 fn the_backup_of_a_blank_claim_hides_no_earlier_one() {
     let mut world = running(PLAIN);
-    let earlier = world.first().name;
     world.delete_claims();
     let last = world.backups.last().unwrap().entry.time;
     // Without a pod, nobody acknowledges the blank claim.
     world.store.cordoned.insert("a".into());
-    world.create_claims();
-    world.settle();
-    world.back_up(0.0);
 
-    let replace = OperationSpec { replace: true, ..spec(OperationAction::Restore) };
-    assert!(matches!(world.plan(&replace), Err(Refusal::SeveralVolumes { .. })));
-    let plans = world.plan(&OperationSpec { from_volume: Some(earlier), ..replace }).unwrap();
-    assert_eq!([&plans[0], &plans[1]].map(|plan| plan.source.time()), [Some(last); 2]);
+    // The second blank volume takes the place of the first.
+    for _ in 0..2 {
+        world.create_claims();
+        world.settle();
+        world.back_up(0.0);
+        for replace in [false, true] {
+            let plans = world.plan(&OperationSpec { replace, ..spec(OperationAction::Recover) }).unwrap();
+            assert_eq!([&plans[0], &plans[1]].map(|plan| plan.source.time()), [Some(last); 2]);
+        }
+        world.delete_claims();
+    }
 }
 
 #[test]

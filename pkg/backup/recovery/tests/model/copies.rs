@@ -191,7 +191,7 @@ impl World {
             version: volume.record.version.clone(),
             beginning: volume.record.beginning.clone(),
             run: None,
-            neighbours: None,
+            label: None,
             objects: None,
             occasion: None,
             counter: dated.label.as_ref().and_then(|label| label.counter),

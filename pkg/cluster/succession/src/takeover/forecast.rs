@@ -75,7 +75,7 @@ fn recorded_backup(facts: &ClusterFacts, volume: &LocalVolume) -> Option<BackupE
         volume: volume.object.clone(),
         claim: facts.claim_of(volume)?.clone(),
         with: Vec::new(),
-        neighbours: None,
+        label: None,
         version: volume.record.version.clone(),
         beginning: volume.record.beginning.clone(),
         is_last: false,

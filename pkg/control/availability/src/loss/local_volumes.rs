@@ -89,8 +89,8 @@ mod tests {
             told(Some(manual.clone()), json!({"backup": {"last": {}}}), true)
                 .contains("coracle recover --machine-is-off")
         );
-        assert!(told(Some(manual), copied.clone(), true).contains("coracle volume promote -n shop db"));
-        assert!(told(Some(automatic.clone()), copied.clone(), false).contains("coracle volume promote"));
+        assert!(told(Some(manual), copied.clone(), true).contains("coracle recover --machine-is-off"));
+        assert!(told(Some(automatic.clone()), copied.clone(), false).contains("coracle recover --machine-is-off"));
         assert_eq!(told(Some(automatic), copied, true), "returns after 120s");
     }
 }

@@ -24,8 +24,6 @@ use super::rollouts::FinishedBackup;
 use super::{VolumeCopyController, group};
 use crate::skeleton::Error;
 
-/// Keeps the description of a backup small.
-const NEIGHBOURS_MAX: usize = 256;
 const TURNED_OFF: &str = "backups of volumes are turned off; run `coracle settings set volume-backups=true`";
 
 #[derive(Clone, Copy)]
@@ -83,15 +81,6 @@ impl VolumeCopyController {
         let outcome = backup.run().await;
         let is_full = matches!(&outcome, Err(StepError::Job(JobError::Failed(why))) if why.contains(BACKUPS_FULL));
         if is_full && backup.free_room(retention).await { backup.run().await } else { outcome }
-    }
-
-    fn neighbours_of(&self, volume: &LocalVolume) -> Option<Vec<String>> {
-        let claims = self.claims.list_namespace(&volume.claim.namespace);
-        let is_neighbour =
-            |it: &LocalVolume| it.is_bound() && it.claim.namespace == volume.claim.namespace && it.name != volume.name;
-        let others = claims.iter().filter_map(|claim| self.cached(&claim.volume)).filter(is_neighbour);
-        let names: Vec<String> = others.map(|other| other.name).take(NEIGHBOURS_MAX + 1).collect();
-        (names.len() <= NEIGHBOURS_MAX).then_some(names)
     }
 
     pub(super) async fn record_backups(
@@ -199,7 +188,7 @@ impl VolumeCopyController {
         metadata.annotations.get_or_insert_default().retain(|key, _| !is_own(key));
         BackupDescription {
             run: None,
-            neighbours: self.neighbours_of(volume),
+            label: None,
             is_last: volume.is_released(),
             is_fallback: false,
             counter: None,

@@ -186,7 +186,7 @@ impl Administrator {
         server.coracle(&format!("volume unlock --recovery-key {}", self.key))?;
 
         // The single steps, which `coracle recover` combines, must keep working.
-        server.coracle("volume restore -n shop --all")?;
+        server.coracle("volume restore -n shop data log")?;
         let data = directory(hosts, "data")?;
         ensure!(last_number(&data)? >= backed_up, "writes from before the backup are missing");
         let objects = work_dir().join("shop.yaml");
@@ -198,7 +198,7 @@ impl Administrator {
 
         let numbers = fs::read_to_string(data.join("numbers"))?;
         ensure!(numbers.lines().zip(1..).all(|(line, number)| line == number.to_string()), "the numbers have a gap");
-        ensure!(server.coracle("volume restore -A")?.contains("has data"), "a second run does not keep the data");
+        refused(server, "volume restore -n shop data log", &["has data"])?;
         server.coracle("volume backup -A").map(drop)
     }
 

@@ -168,7 +168,7 @@ pub fn backed_up() -> anyhow::Result<()> {
                 let verdicts = databases.judge_backup(server)?;
                 ensure!(verdicts == [None, None], "{verdicts:?}");
             }
-            let listed = server.coracle("volume backups wal")?.lines().count() - 1;
+            let listed = server.coracle("volume backups wal -o json")?.matches("stays until deleted").count();
             ensure!(listed == count, "{listed} of {count} requested backups are kept");
             databases.postgres.until_alive().and_then(|()| databases.sqlite.check_nothing_lost())
         })?;

@@ -165,7 +165,7 @@ fn before_changes(hosts: &mut [Host]) -> anyhow::Result<()> {
     until_row(server, "later", "state", "orphaned")?;
     refused(server, "status", &["deleted/data-db-0"])?;
 
-    server.coracle("volume restore -A")?;
+    server.coracle(&format!("volume restore -n deleted {CLAIM}"))?;
     expect(server, "deleted", "saved")?;
     expect(server, "moved", "new")?;
     ensure!(container(server, "idle")? == undisturbed, "the restore has restarted a pod");

@@ -132,7 +132,7 @@ impl Lab<'_> {
         std::process::Command::new("bash").args(["-c", &format!("cd $1; {deep}"), &name]).arg(&data).output()?;
         refused(&self.hosts[0], backup, &["cannot read", "File name too long"])?;
         fs::remove_dir_all(data.join(name))?;
-        ensure!(self.hosts[0].coracle("volume backups")?.lines().count() == 1, "a failed backup is listed");
+        ensure!(self.hosts[0].coracle("volume backups -o json")?.trim() == "[]", "a failed backup is listed");
         self.hosts[0].coracle(backup).map(drop)
     }
 

@@ -3,10 +3,10 @@
 use std::fs;
 
 use anyhow::ensure;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::application::{Application, class};
-use super::{STORAGE, lean_hosts, refused, row_in, text, time};
+use super::{STORAGE, lean_hosts, refused, text, time};
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{start, step};
 use crate::hosts::{GATEWAY, Host, s3};
@@ -18,11 +18,18 @@ kind: VolumeOperation
 metadata: {name: undo, namespace: team}
 spec: {action: Restore, claims: [data-db-0], replace: true}
 ";
+const BACKUP_OF_ONE: &str = "
+apiVersion: coracle.io/v1
+kind: VolumeOperation
+metadata: {name: small, namespace: whole}
+spec: {action: Backup, claims: [small]}
+";
 
 type Case = fn(&[Host], &Kubectl) -> anyhow::Result<()>;
 
 const CASES: &[(&str, Case)] = &[
-    ("a restore takes a pod's other claim on request, and a move always", claims_of_a_pod),
+    ("a backup has one ID for all claims of its namespace", one_id),
+    ("a restore and a move take a pod's other claim along", claims_of_a_pod),
     ("a re-created claim gets its old data", recreated_claim),
     ("a class fills a re-created claim", restore_on_create),
     ("a retained volume is bound again", retained_volume),
@@ -83,19 +90,51 @@ fn restart_with(server: &mut Host, config: &str) -> anyhow::Result<()> {
     server.kubectl()?.until_ok("get --raw /readyz").map(drop)
 }
 
+/// The IDs of a claim's backups, the oldest first. Those that nobody has requested are left out.
+fn requested_ids(app: &Application<'_>, claim: &str) -> anyhow::Result<Vec<String>> {
+    let all: Vec<Value> = serde_json::from_str(&app.volume(&format!("backups {claim} -o json"))?)?;
+    let requested = all.iter().filter(|row| row["notes"][0] == "stays until deleted");
+    Ok(requested.map(|row| text(&row["id"]).to_owned()).collect())
+}
+
+/// The two claims share neither a pod nor a node, and the backup of the large one ends later.
+fn one_id(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
+    let app = Application::start(hosts, "whole", "local-path", &["data"])?;
+    app.volume("backup data-db-0")?;
+    app.volume("restore data-db-0 --as small --node agent-2")?;
+    k.until("-n whole get pvc small -o jsonpath={.status.phase}", |phase| phase == "Bound")?;
+    app.write("good")?;
+    k.run("-n whole exec db-0 -- sh -c 'head -c 10000000 /dev/urandom >/claims/data/tables'")?;
+
+    let said = hosts[0].coracle("backup now -n whole")?;
+    let good = requested_ids(&app, "small")?.concat();
+    ensure!(good.len() == 8 && said.matches(&good).count() == 2, "the small claim has {good:?}: {said}");
+
+    app.write("ruined")?;
+    k.apply(BACKUP_OF_ONE)?;
+    eventually(|| {
+        let (large, small) = (requested_ids(&app, "data-db-0")?, requested_ids(&app, "small")?);
+        ensure!(small.len() == 2 && large[1..] == small, "the claims have the backups {large:?} and {small:?}");
+        Ok(())
+    })?;
+    hosts[0].coracle(&format!("recover -n whole pvc/data-db-0 --version {good} --yes"))?;
+    app.expect("good")?;
+
+    hosts[0].coracle(&format!("backup delete {good} --yes"))?;
+    ensure!(!app.volume("backups")?.contains(&good), "a claim still has the deleted backup");
+    app.discard()
+}
+
 fn claims_of_a_pod(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     let app = Application::start(hosts, "split", "local-path", &["data", "log"])?;
     app.write("first")?;
     app.volume("backup --all")?;
     app.write("second")?;
-    app.volume("restore data-db-0 --replace --together")?;
+    app.volume("restore data-db-0 --replace")?;
     app.expect("first first")?;
 
     app.write("third")?;
-    let restore = "volume restore -n split data-db-0 --replace";
-    let output = hosts[0].command(&hosts[0].program).args(restore.split(' ')).output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && said.contains("warning: split/log-db-0 shares a pod"), "{restore}: {said}");
+    app.volume("restore data-db-0 --replace --alone")?;
     app.expect("first third")?;
 
     app.stop()?;
@@ -116,17 +155,18 @@ fn recreated_claim(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     let app = Application::start(hosts, "again", "local-path", &["data"])?;
     app.write("precious")?;
     app.volume("backup data-db-0")?;
-    let old = app.volume_name()?;
     app.delete()?;
 
     app.apply()?;
     app.expect("blank")?;
     app.until_state("began empty")?;
-    app.refused("restore --all", &["--replace"])?;
 
+    // A backup of the new volume changes neither the advice nor its result.
+    let remedy = "recover -n again statefulset/db";
+    refused(&hosts[0], "status", &["again/data-db-0: it began empty", remedy])?;
     app.volume("backup data-db-0")?;
-    app.refused("restore data-db-0 --replace", &[&old, &app.volume_name()?, "--from-volume"])?;
-    app.volume(&format!("restore data-db-0 --replace --from-volume {old}"))?;
+    refused(&hosts[0], "status", &["again/data-db-0: it began empty", remedy])?;
+    hosts[0].coracle(&format!("{remedy} --yes"))?;
     app.expect("precious")?;
     app.until_state("ready")?;
     app.discard()
@@ -149,13 +189,6 @@ fn retained_volume(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     let app = Application::start(hosts, "retained", "kept", &["data"])?;
     app.volume("move data-db-0 --to agent-2")?;
     app.volume("backup data-db-0")?;
-    app.volume("restore data-db-0 --as obsolete")?;
-    k.until("-n retained get pvc obsolete -o jsonpath={.status.phase}", |phase| phase == "Bound")?;
-    app.volume("backup obsolete")?;
-    k.run("-n retained delete pvc obsolete")?;
-    let obsolete = row_in(&hosts[0], "retained", "obsolete")?;
-    k.until(&format!("get pv {} -o jsonpath={{.status.phase}}", text(&obsolete["volume"])), |it| it == "Released")?;
-    app.volume("backup data-db-0")?;
     app.expect("blank")?;
     app.write("newer")?;
     app.delete()?;
@@ -164,8 +197,7 @@ fn retained_volume(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     hosts[0].coracle("volume move --from agent-2 --to server-1")?;
     ensure!(app.row()?["node"] == "server-1", "the released volume has stayed");
 
-    app.volume("restore --all")?;
-    k.lacks("-n retained pvc obsolete")?;
+    app.volume("restore data-db-0")?;
     app.apply()?;
     app.expect("newer")?;
     app.discard()
@@ -188,7 +220,6 @@ fn team_restores(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     k.until_ok("--as=ann -n team auth can-i create volumeoperations.coracle.io")?;
     k.run(&create)?;
     k.run("--as=ann -n team wait volumeoperation/undo --for=condition=Complete")?;
-    // Unlike the command, the object takes the other claim along.
     app.expect("own own")?;
 
     let other = Application::start(hosts, "other", "local-path", &["data"])?;
@@ -244,7 +275,7 @@ fn two_versions(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     let rival = hosts[0].path(text(&app.row()?["path"]));
     fs::create_dir_all(&rival)?;
     fs::write(rival.join("db"), "rival")?;
-    refused(&hosts[0], "status", &["two versions", "coracle volume choose -n twice data-db-0"])?;
+    refused(&hosts[0], "status", &["two versions", "coracle recover -n twice pvc/data-db-0 --version"])?;
 
     app.volume("choose data-db-0 --node server-1")?;
     app.expect("rival")?;

@@ -153,7 +153,7 @@ fn deleted_claim(site: &Site<'_>) -> anyhow::Result<()> {
 
     site.bucket.state().busy = Some(bucket::Busy::new("one/volumes/deleted_", Duration::from_secs(3)));
     site.k.run("-n deleted delete pvc --all")?;
-    app.volume("restore --all")?;
+    app.volume("restore data-db-0 log-db-0")?;
     app.apply()?;
     app.expect("morning morning")?;
     app.delete()?;

@@ -70,7 +70,7 @@ fn restore(hosts: &[Host], program: &Path, word: &str) -> anyhow::Result<()> {
     volume(hosts, program, "backup --all")?;
     app.write("mistake")?;
 
-    volume(hosts, program, "restore data-db-0 --replace")?;
+    volume(hosts, program, "restore data-db-0 --replace --alone")?;
     app.expect(&format!("{word} mistake"))?;
 
     volume(hosts, program, "restore data-db-0 log-db-0 --replace")?;

@@ -131,7 +131,7 @@ fn first_backup(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     refused(&hosts[0], &drill, &["cannot be restored: new/data-db-0"])?;
 
     k.run("-n new wait --for=condition=BackedUp pvc/data-db-0")?;
-    ensure!(backups(&app)?[0]["kind"] == "scheduled", "{:?}", backups(&app)?);
+    ensure!(backups(&app)?[0]["notes"] == json!([]), "{:?}", backups(&app)?);
     wait_members(&hosts[0], AGENT)?;
     hosts[0].coracle(&drill)?;
     app.discard()
@@ -146,20 +146,19 @@ fn requested_backups(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     let all = backups(&app)?;
     ensure!(all.len() == 3, "three commands have left {all:?}");
 
-    let tags = format!("requested,epoch=0,line={}", text(&all[0]["line"]));
-    let listed = Repository::of(&hosts[0], &app)?.restic(&format!("snapshots --tag {tags}"))?;
+    let listed = Repository::of(&hosts[0], &app)?.restic("snapshots --tag requested,epoch=0")?;
     ensure!(listed.contains("3 snapshots"), "{listed}");
 
-    let delete = |at: usize| format!("delete-backups {} --id {}", text(&all[at]["volume"]), text(&all[at]["id"]));
-    app.refused(&delete(2), &["newest"])?;
-    app.volume(&delete(1))?;
+    let delete = |at: usize| format!("backup delete {} --yes", text(&all[at]["id"]));
+    refused(&hosts[0], &delete(2), &["newest"])?;
+    hosts[0].coracle(&delete(1))?;
     ensure!(backups(&app)? == [all[0].clone(), all[2].clone()], "{:?}", backups(&app)?);
 
     let mut expiring = Vec::new();
     for _ in 0..2 {
         app.volume("backup --all --expire")?;
         let left = backups(&app)?;
-        ensure!(left.iter().map(|it| text(&it["kind"])).eq(["requested", "requested", "scheduled"]), "{left:?}");
+        ensure!(left.iter().map(|it| it["notes"][0] == "stays until deleted").eq([true, true, false]), "{left:?}");
         expiring.push(left[2]["id"].clone());
     }
     ensure!(expiring[0] != expiring[1], "the retention has kept the older backup");
