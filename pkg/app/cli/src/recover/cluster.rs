@@ -169,7 +169,8 @@ fn print_rest(request: &RecoveryRequest, server: &LocalService, journal: &Recove
     let own = server.setting("node-name");
     let others = Vec::from_iter(journal.old_nodes.iter().flatten().filter(|name| **name != own).cloned());
     if request.options.rehearsal {
-        println!("This is a rehearsal: the server only reads the bucket, and knows no other machine. The pods do run.");
+        println!("This is a rehearsal: the server only reads the bucket, and knows no other machine.");
+        println!("{}", rehearsal::describe_confinement(request.data_dir()));
     } else if journal.was_blank && !others.is_empty() {
         println!("These Nodes are deleted, unless they turn out to be running: {}.", others.join(", "));
     }
