@@ -98,9 +98,7 @@ fn run() -> anyhow::Result<()> {
         Command::CheckSettings { role, file } => on_runtime("error", next_start::run_for_file(&role, &file)),
         Command::CheckStart { command } => on_runtime("error", next_start::run(command)),
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
-        Command::Snapshot(arguments) => {
-            on_runtime("warn", snapshot::run(arguments, Box::new(recover::TerminalObserver)))
-        }
+        Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
         Command::Volume(arguments) => on_runtime("error", volume::run(arguments)),
         Command::Backup(arguments) => on_runtime("error", cli::backups::run(arguments)),
         Command::Recover(options) => on_runtime("error", recover::run(options)),

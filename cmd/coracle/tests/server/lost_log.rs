@@ -53,10 +53,11 @@ async fn a_log_that_was_cut_short_is_damage() {
     assert!(is_ok && said.contains("cut short") && said.contains("`coracle recover "), "{said}");
     assert_eq!(names(directory).await, ["saved", "early"]);
 
-    // The reset has set the damaged store aside, from where it can still be read.
+    // The reset has kept the damaged store, and a snapshot of what could be read.
+    assert!(said.contains("db-old-") && said.contains(".kept"), "{said}");
     let old = said.split('`').find_map(|command| command.strip_prefix("coracle recover ")).unwrap();
     let (is_ok, said) = run(directory, &format!("recover {old} --dry-run --kubeconfig=kubeconfig"));
-    assert!(is_ok && said.contains("db-old-") && !said.contains("Later changes"), "its age is unknown: {said}");
+    assert!(is_ok && said.contains("replaced-") && !said.contains("Later changes"), "its age is unknown: {said}");
     let (is_ok, said) = run(directory, &format!("snapshot restore {old}"));
     assert!(is_ok, "{said}");
     assert_eq!(names(directory).await, ["saved", "early"]);

@@ -23,6 +23,7 @@ mod ready;
 mod released;
 mod released_bucket;
 mod released_volume;
+mod replaced_stores;
 mod running;
 mod scheduling;
 mod security;

@@ -15,7 +15,7 @@ use kube::api::ListParams;
 use rotation::{ClusterFinding, Operation, Report, Request, ServerReport};
 use serde_json::{Value, json};
 
-use crate::restore::format_time;
+use crate::snapshot::format_time;
 use crate::{admin, question};
 
 /// Progress is not streamed, because the operation may close this program's connection.

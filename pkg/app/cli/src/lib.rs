@@ -29,7 +29,6 @@ mod question;
 pub mod reconnect;
 pub mod recover;
 pub mod reset;
-mod restore;
 mod sandbox_trial;
 mod saved_settings;
 pub mod settings;

@@ -1,39 +1,34 @@
-//! `coracle server --cluster-reset`: makes this server the only one of its cluster.
+//! `coracle server --cluster-reset`: makes this server the only one of its cluster. It changes only the members, and leaves
+//! the PVCs of the other servers to the plan of `coracle recover`.
 
-mod review;
-
-use std::fs::File;
+use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
 use admin_api::paths::SERVERS_PATH;
 use admin_api::servers::ServerList;
 use anyhow::{Context as _, bail, ensure};
-use backup::keeper::snapshot_directory;
 use backup::restore::{self, PeerMember, RESET_FLAG};
+use clap::Parser as _;
 use client::{Client, raw};
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::durable;
-use config::ServerOptions;
 use config::joining::AdminOptions;
-use futures::future::{LocalBoxFuture, try_join_all};
+use config::recover::RecoverOptions;
+use config::{Cli, Command, ServerOptions, config_file};
+use futures::future::LocalBoxFuture;
 use membership::ServerDirectory;
 use membership::reset::describe_aside;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
-use succession::takeover::forecast::StoredObjects;
 use succession::takeover::{self, DroppedServer};
-use volume_api::volume::LocalVolume;
 
-use self::review::review;
-use crate::local_service::LocalService;
+use crate::local_service::{LocalService, until};
 use crate::question::{ask, is_at_terminal};
-use crate::restore::{RestoreStepPrinter, restore_snapshot};
+use crate::recover::{self, PVCS_WAIT};
 use crate::{admin, local_server};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
-/// The resources of [`StoredObjects`], in the order of [`stored_objects`].
-const RESOURCES: [&str; 4] = ["nodes", "persistentvolumes", "persistentvolumeclaims", "pods"];
+/// The time for the restarted server to delete the Nodes and the pods of the servers that are off.
+const TAKEOVER_LIMIT: Duration = Duration::from_secs(180);
 
 pub fn run(options: &ServerOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(reset_or_restore(options))
@@ -51,52 +46,97 @@ async fn reset_or_restore(options: &ServerOptions) -> anyhow::Result<()> {
         );
     }
     if let Some(file) = &options.reset.cluster_reset_restore_path {
-        restore_snapshot(file, data_dir)?;
-        durable::write_private(&flag, b"")?;
-        return Ok(());
+        let mut restore = recover_options(options.common.config.as_deref(), data_dir, None)?;
+        restore.source.file = Some(file.clone());
+        restore.secrets_encryption_key_file.clone_from(&options.encryption.secrets_encryption_key_file);
+        recover::restore_stopped(restore).await?;
+        return Ok(durable::write_private(&flag, b"")?);
+    }
+    if restore::check_stopped(data_dir).is_err() {
+        return reset_running(options).await;
     }
 
-    if File::open(data_dir.join("server/db/LOCK")).is_ok_and(|lock| lock.try_lock().is_err()) {
-        reset_running(data_dir).await?;
-        println!("This server has taken over. Other servers stop when they come back, and say why. On each,");
-    } else {
-        let snapshots = snapshot_directory(data_dir, options.snapshots.snapshot_dir.as_deref());
-        reset_stopped(data_dir, review_stopped(data_dir, &snapshots)?)?;
-        println!("Now start it without --cluster-reset. Other servers stop when they come back, and say why. On each,");
+    let dropped = review_stopped(data_dir)?;
+    reset_stopped(data_dir, &dropped)?;
+    print_next_steps(options, "Now start it without --cluster-reset.");
+    if !dropped.is_empty() {
+        println!("The PVCs of the servers that are off {PVCS_WAIT} after the start.");
     }
+    Ok(())
+}
+
+/// The options that `coracle recover` would have on this server, with the bucket of its settings.
+fn recover_options(
+    config: Option<&Path>,
+    data_dir: &Path,
+    kubeconfig: Option<&Path>,
+) -> anyhow::Result<RecoverOptions> {
+    let mut words = Vec::from(["coracle", "recover", "--machine-is-off"].map(OsString::from));
+    for (flag, path) in [("--config=", config), ("--data-dir=", Some(data_dir)), ("--kubeconfig=", kubeconfig)] {
+        words.extend(path.map(|path| OsString::from_iter([flag.as_ref(), path.as_os_str()])));
+    }
+    match Cli::try_parse_from(config_file::expand(words)?.arguments)?.command {
+        Command::Recover(options) => Ok(options),
+        _ => unreachable!("the words name the command `recover`"),
+    }
+}
+
+fn print_next_steps(options: &ServerOptions, first: &str) {
+    println!("{first} Other servers stop when they come back, and say why. On each,");
     println!("run `coracle machine rejoin --server https://THIS_SERVER:6443`, or start the server once with --resync.");
     if options.member.non_voting {
         println!(
             "This server votes now. If there is just one other, first give it `server: URL` and `non-voting: true`."
         );
     }
-    Ok(())
 }
 
 /// Stops the server only after the checks and the question, and starts it again whatever the outcome.
-async fn reset_running(data_dir: &Path) -> anyhow::Result<()> {
+async fn reset_running(options: &ServerOptions) -> anyhow::Result<()> {
+    let data_dir = &options.common.data_dir;
     let service = LocalService::only(Some(data_dir))?;
     ensure!(service.can_start(), "another process uses {}; stop the server first", data_dir.display());
     service.check_can_stop()?;
     let access = AdminOptions { config: None, kubeconfig: service.setting("write-kubeconfig").into() };
-    let snapshots = service.settings.values.get("snapshot-dir").and_then(|value| value.texts.first());
-    let snapshots = snapshot_directory(data_dir, snapshots.map(Path::new));
 
     let unnamed = "this server runs, but does not name the others; stop it first";
     let client = local_server::connect(&access).await.context(unnamed)?;
     let others = others_of_running(&client).await.context(unnamed)?;
     ensure!(!others.is_empty(), "this server runs, and is the only one already; to reset it anyway, stop it first");
-    let dropped = review_running(&client, &others, data_dir, &snapshots).await?;
+    let dropped = review(&others, "Restart this server as the only one?")?;
 
     service.stop().await?;
-    let dropped = dropped.map_or_else(|| review_stopped(data_dir, &snapshots), Ok);
-    if let Err(error) = dropped.and_then(|dropped| reset_stopped(data_dir, dropped)) {
+    if let Err(error) = reset_stopped(data_dir, &dropped) {
         // Without a quorum, the start may never end.
         eprintln!("The reset has failed: {error:#}");
         return service.start_until(false, async || Ok(())).await.and(Err(error));
     }
     let is_ready = async || Ok(raw::get(&admin::connect(&access).await?, "/readyz").await?);
-    service.start_until(false, is_ready).await.map(drop)
+    service.start_until(false, is_ready).await?;
+    print_next_steps(options, "This server has taken over.");
+    let advice = "the cluster is reset; `coracle recover --machine-is-off` goes on with the PVCs of the other servers";
+    recover_claims(&service, &access, dropped).await.context(advice)
+}
+
+async fn recover_claims(
+    service: &LocalService,
+    access: &AdminOptions,
+    dropped: Vec<DroppedServer>,
+) -> anyhow::Result<()> {
+    if dropped.is_empty() {
+        return Ok(());
+    }
+    let data_dir = service.data_dir();
+    let has_taken_over = async || {
+        ensure!(!takeover::is_pending(&data_dir), "their Nodes are not deleted yet; see the server's log");
+        Ok(())
+    };
+    until(TAKEOVER_LIMIT, has_taken_over).await?;
+
+    let config = service.setting("config");
+    let config = Some(Path::new(&config)).filter(|file| file.exists());
+    let options = recover_options(config, &data_dir, Some(&access.kubeconfig))?;
+    recover::recover_lost_servers(options, &Vec::from_iter(dropped.into_iter().map(|server| server.name))).await
 }
 
 async fn others_of_running(client: &Client) -> anyhow::Result<Vec<PeerMember>> {
@@ -106,43 +146,29 @@ async fn others_of_running(client: &Client) -> anyhow::Result<Vec<PeerMember>> {
     Ok(others.map(|member| PeerMember { name: member.name, address: member.address }).collect())
 }
 
-/// `None` if the server serves no objects, as after a start without a quorum. The review must then follow the stop.
-async fn review_running(
-    client: &Client,
-    others: &[PeerMember],
-    data_dir: &Path,
-    snapshots: &Path,
-) -> anyhow::Result<Option<Vec<DroppedServer>>> {
-    let lists = try_join_all(RESOURCES.map(|resource| last_known(client, resource)));
-    let Ok(Ok(lists)) = tokio::time::timeout(ANSWER_LIMIT, lists).await else {
-        restore::refuse_others(others)?;
-        ensure!(!is_at_terminal() || ask("Stop this server, and show the plan of the reset?"), "nothing was changed");
-        return Ok(None);
-    };
-
-    let dropped = review(others, stored_objects(&lists)?, snapshots, "Restart this server as the only one?")?;
-    Ok(Some(dropped))
+/// Prints what the reset does to the other servers, and asks at a terminal. Returns those whose machines are off.
+fn review(others: &[PeerMember], question: &str) -> anyhow::Result<Vec<DroppedServer>> {
+    let switched_on = restore::refuse_others(others)?;
+    let mut dropped = Vec::new();
+    for other @ PeerMember { name, address } in others {
+        eprintln!("The server {name} leaves the cluster, with the changes that this one has not received.");
+        if switched_on.contains(&other) {
+            eprintln!(
+                "  Its machine is on, so its pods may still run. Its Node, pods and PVCs stay until it joins again."
+            );
+            eprintln!(
+                "  To go on without it, run `coracle-killall` there, and then `coracle recover --machine-is-off` here."
+            );
+        } else {
+            eprintln!("  It does not answer, and must be off: its Node and its pods are deleted.");
+            dropped.push(DroppedServer { name: name.clone(), address: address.clone() });
+        }
+    }
+    ensure!(!is_at_terminal() || ask(question), "nothing was changed");
+    Ok(dropped)
 }
 
-/// A list with a `resourceVersion` needs no quorum, once the server has had one.
-async fn last_known(client: &Client, resource: &str) -> anyhow::Result<Vec<Value>> {
-    let text = raw::get(client, &format!("/api/v1/{resource}?resourceVersion=0")).await?;
-    let list: Value = apimachinery::json::from_str(&text)?;
-    Ok(list["items"].as_array().cloned().unwrap_or_default())
-}
-
-fn stored_objects(lists: &[Vec<Value>]) -> anyhow::Result<StoredObjects> {
-    let [nodes, volumes, claims, pods] = lists else { bail!("a list of objects is missing") };
-    let volumes = parsed(volumes).into_iter().flat_map(LocalVolume::of).collect();
-    Ok(StoredObjects { nodes: parsed(nodes), volumes, claims: parsed(claims), pods: parsed(pods) })
-}
-
-/// An object that cannot be read must not prevent the reset. Nothing is promoted for it.
-fn parsed<T: DeserializeOwned>(objects: &[Value]) -> Vec<T> {
-    objects.iter().filter_map(|object| apimachinery::json::from_value(object).ok()).collect()
-}
-
-fn review_stopped(data_dir: &Path, snapshots: &Path) -> anyhow::Result<Vec<DroppedServer>> {
+fn review_stopped(data_dir: &Path) -> anyhow::Result<Vec<DroppedServer>> {
     backup::mounted::resume(data_dir)?;
     if restore::cluster_in(data_dir)?.is_none() {
         return Ok(Vec::new());
@@ -150,29 +176,25 @@ fn review_stopped(data_dir: &Path, snapshots: &Path) -> anyhow::Result<Vec<Dropp
 
     let (store, damage) = restore::read_for_reset(data_dir)?;
     if let Some(damage) = &damage {
-        eprintln!(
-            "warning: the store is damaged: {damage}. The reset keeps the rest. A backup or another server may have more."
-        );
+        eprintln!("warning: the store is damaged: {damage}.");
+        eprintln!("The reset keeps the rest. A backup or another server may have more.");
     }
-    let mut dropped = Vec::new();
-    if !store.others.is_empty() || damage.is_some() {
-        let lists = RESOURCES.map(|resource| export::objects_of(&store.state, pki::SecretKeys::default(), resource));
-        dropped = review(&store.others, stored_objects(&lists)?, snapshots, "Reset the cluster?")?;
+    if store.others.is_empty() && damage.is_none() {
+        Ok(Vec::new())
+    } else {
+        review(&store.others, "Reset the cluster?")
     }
-    Ok(dropped)
 }
 
-fn reset_stopped(data_dir: &Path, dropped: Vec<DroppedServer>) -> anyhow::Result<()> {
+fn reset_stopped(data_dir: &Path, dropped: &[DroppedServer]) -> anyhow::Result<()> {
     let was_joining = ServerDirectory::of(data_dir).is_joining();
     println!("Making this server the only one of its cluster, with its current data.");
-    let mut steps = RestoreStepPrinter::begin();
     // Otherwise the next start would repeat an interrupted join and delete the data.
     ServerDirectory::of(data_dir).complete_join()?;
-    let reset = restore::reset(data_dir, SystemClock.wall().as_secs(), &mut |what| steps.done(&what))?;
-    takeover::request(data_dir, dropped)?;
+    let reset = restore::reset(data_dir, SystemClock.wall().as_secs(), &mut |what| println!("  {what}"))?;
+    takeover::request(data_dir, dropped.to_vec())?;
     succession::restored::forget(data_dir)?;
-    steps.done(&format!("put it into place{}", describe_aside(reset.aside.as_ref())));
-    steps.end();
+    println!("  put it into place{}", describe_aside(reset.aside.as_ref()));
     match reset.others.join(", ").as_str() {
         "" if reset.is_salvaged => println!("The changes at the end of its log are lost."),
         "" => println!("It was the only server: nothing is lost."),

@@ -1,7 +1,6 @@
 //! `coracle snapshot`: over the API if the server runs, otherwise directly in its directory.
 
 pub(crate) mod drill;
-mod hand_written;
 mod lines;
 pub(crate) mod revocations;
 pub(crate) mod source;
@@ -24,23 +23,21 @@ use backup::replaced;
 use client::{Client, raw};
 use config::joining::AdminOptions;
 use config::offsite::{BucketOptions, SourceOptions};
+use config::recover::RecoverOptions;
 use config::snapshots::{ListFormat, SnapshotArguments, SnapshotCommand, SnapshotDirectoryOptions};
 use futures::future::LocalBoxFuture;
 use futures::{Stream, StreamExt as _};
 use host::identity::node_name;
 use indicatif::{ProgressBar, ProgressStyle};
+use jiff::Timestamp;
 use offsite::Bucket;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use self::source::{SnapshotSource, name_in, open_bucket};
+use self::source::{name_in, open_bucket};
 use crate::admin;
-use crate::restore::{RestoreStepPrinter, format_time, restore_archive};
 
-pub fn run(
-    arguments: SnapshotArguments,
-    observer: Box<dyn recovery::RecoveryObserver>,
-) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let snapshots = ServerSnapshots(arguments.directory);
         let guarded = |bucket: BucketOptions| bucket.for_data_dir(&snapshots.0.data_dir);
@@ -51,21 +48,14 @@ pub fn run(
             SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
                 snapshots.prune(&name, snapshot_retention, open_bucket(&guarded(bucket))?).await
             }
-            SnapshotCommand::Restore { secrets_encryption_key_file: key_file, source } => {
-                let steps = RestoreStepPrinter::begin();
-                let mut found =
-                    source::read_and_warn(&snapshots.locate(source.clone()), &snapshots.directory()).await?;
-                revocations::keep(&mut found, &source).await;
-                hand_written::note_backups(&mut found.archive, &source, snapshots.directory(), key_file, observer)
-                    .await;
-                let SnapshotSource { path, archive, replaces } = found;
-                restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
+            SnapshotCommand::Restore { secrets_encryption_key_file, source } => {
+                let options = RecoverOptions { secrets_encryption_key_file, ..RecoverOptions::of(snapshots.0, source) };
+                crate::recover::restore_stopped(options).await
             }
             SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
                 let filter = &|key: &[u8]| export::needs_key(namespace.as_deref(), key);
-                let archive = source::read_part_and_warn(&snapshots.locate(source), &snapshots.directory(), filter)
-                    .await?
-                    .archive;
+                let archive =
+                    source::read_and_warn(&snapshots.locate(source), &snapshots.directory(), filter).await?.archive;
                 let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
                 let output = std::io::BufWriter::new(std::io::stdout().lock());
                 for note in export::export(&archive.state, keys, namespace.as_deref(), output)? {
@@ -73,7 +63,7 @@ pub fn run(
                 }
                 Ok(())
             }
-            SnapshotCommand::Drill(options) => drill::run(options, &snapshots.directory()).await,
+            SnapshotCommand::Drill(options) => drill::run(options, &snapshots).await,
             SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,
             SnapshotCommand::Choose { line, bucket } => {
                 lines::choose(&source::require_bucket(&guarded(bucket))?, line).await
@@ -305,6 +295,11 @@ async fn follow(
         bar.set_message(what);
     }
     bail!("the server stopped before the snapshot was saved")
+}
+
+pub(crate) fn format_time(unix: u64) -> String {
+    let at = i64::try_from(unix).ok().and_then(|unix| Timestamp::from_second(unix).ok());
+    at.map_or_else(|| "-".to_owned(), apimachinery::time::format)
 }
 
 fn table(all: &[ListedSnapshot]) -> String {

@@ -225,7 +225,7 @@ impl OffsiteOptions {
         };
         if self.snapshot_recipient.is_empty() {
             bail!(
-                "--etcd-s3 needs --snapshot-recipient, because snapshots have the cluster's keys; `coracle backup setup URL` sets both on a running server, and `coracle snapshot keygen FILE` only creates a key"
+                "--etcd-s3 needs --snapshot-recipient, because snapshots have the cluster's keys; `coracle backup setup URL` sets both on a running server"
             );
         }
         Ok(Some(OffsiteTarget::new(bucket, self.snapshot_recipient.clone().into())))

@@ -106,6 +106,12 @@ impl RecoverOptions {
     /// For the commands of `coracle volume`, which ask no question.
     pub fn confirmed(kubeconfig: PathBuf, place: BackupPlaceOptions) -> Self {
         let BackupPlaceOptions { data_dir, snapshot_dir, bucket } = place;
+        let places = SnapshotDirectoryOptions { config: None, data_dir, snapshot_dir, node_name: None, kubeconfig };
+        Self::of(places, SourceOptions { file: None, to: None, line: None, recovery_key: None, bucket })
+    }
+
+    /// For a command that has only these flags, and asks no question.
+    pub fn of(places: SnapshotDirectoryOptions, source: SourceOptions) -> Self {
         Self {
             namespace: None,
             version: None,
@@ -119,8 +125,8 @@ impl RecoverOptions {
             rehearsal: false,
             machine_is_off: false,
             secrets_encryption_key_file: None,
-            places: SnapshotDirectoryOptions { config: None, data_dir, snapshot_dir, node_name: None, kubeconfig },
-            source: SourceOptions { file: None, to: None, line: None, recovery_key: None, bucket },
+            places,
+            source,
             others: Vec::new(),
         }
     }

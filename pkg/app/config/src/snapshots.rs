@@ -41,7 +41,7 @@ pub struct ResetOptions {
     /// good
     #[arg(long, add = MACHINE)]
     pub cluster_reset: bool,
-    /// With --cluster-reset: restore this snapshot, like `coracle snapshot restore`
+    /// With --cluster-reset: restore this snapshot instead, and start nothing
     #[arg(long, value_name = "FILE", requires = "cluster_reset", add = MACHINE)]
     pub cluster_reset_restore_path: Option<PathBuf>,
     /// With --server: if this server was removed, or its data predates a reset or belongs to another cluster, set the

@@ -124,6 +124,15 @@ fn hand_on_settings(server: &Path, to: &Path) -> io::Result<()> {
         .try_for_each(|file| fs::copy(from.join(file), to.join(file)).map(drop))
 }
 
+/// Fails if a server runs on the data directory. It changes nothing.
+pub fn check_stopped(data_dir: &Path) -> Result<(), Error> {
+    let db = data_dir.join("server/db");
+    if File::open(db.join("LOCK")).is_ok_and(|lock| lock.try_lock().is_err()) {
+        return Err(raft::OpenError::Locked { path: db, owner: "a running server".to_owned() }.into());
+    }
+    Ok(())
+}
+
 /// Locks the store in a server's directory, if it has one.
 fn lock_for_move(server: &Path) -> Result<Option<raft::DataDirectory>, Error> {
     let db = server.join("db");

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use backup::archive::segment::{self, KeyChange};
 use backup::replay::LogReplay;
-use backup::{ALL_KEYS, Archive, KeyFilter};
+use backup::{Archive, KeyFilter};
 use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, stream};
 
@@ -39,11 +39,7 @@ struct HistorySpan {
 
 impl HistoryReader<'_> {
     /// Returns the damaged objects, which it has skipped.
-    pub fn read<'a>(&'a self, visit: StateVisitor<'a>) -> LocalBoxFuture<'a, Result<Vec<Error>, Error>> {
-        self.read_part(ALL_KEYS, visit)
-    }
-
-    /// Like [`Self::read`], for the objects that `filter` chooses. Steps that change none of them are visited too.
+    /// The states have only the objects that `filter` chooses. Steps that change none of them are visited too.
     pub fn read_part<'a>(
         &'a self,
         filter: KeyFilter<'a>,

@@ -8,7 +8,7 @@ use std::pin::pin;
 use backup::archive::segment;
 use backup::replay::{LogReplay, MissingHistory};
 use backup::timeline::ReplacedCluster;
-use backup::{ALL_KEYS, Archive, KeyFilter};
+use backup::{Archive, KeyFilter};
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 
@@ -40,19 +40,8 @@ pub struct FetchedArchive {
     pub replaces: Vec<ReplacedCluster>,
 }
 
-/// Returns the state of a moment. `progress` gets the number of segments read, and of all.
+/// Returns the objects of a moment that `filter` chooses. `progress` gets the number of segments read, and of all.
 pub async fn fetch(
-    bucket: &Bucket,
-    key: &RecoveryKey,
-    wanted: RestoreTarget,
-    findings: &mut DamageReport,
-    progress: impl Fn(usize, usize),
-) -> Result<FetchedArchive, Error> {
-    fetch_part(bucket, key, wanted, ALL_KEYS, findings, progress).await
-}
-
-/// Like [`fetch`], but keeps only the objects that `filter` chooses.
-pub async fn fetch_part(
     bucket: &Bucket,
     key: &RecoveryKey,
     wanted: RestoreTarget,

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use backup::archive::segment;
 use backup::replay::LogReplay;
-use backup::{ALL_KEYS, Archive, KeyFilter};
+use backup::{Archive, KeyFilter};
 use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, stream};
 
@@ -27,11 +27,7 @@ pub struct StateSearch<'a> {
 
 impl StateSearch<'_> {
     /// `problems` gets the damaged objects, behind which a newer state may be lost.
-    pub fn newest<'a>(&'a self, problems: &'a mut Vec<String>) -> LocalBoxFuture<'a, Result<Option<Archive>, Error>> {
-        self.newest_part(ALL_KEYS, problems)
-    }
-
-    /// Like [`Self::newest`], for states that have only the objects that `filter` chooses.
+    /// The states have only the objects that `filter` chooses.
     pub fn newest_part<'a>(
         &'a self,
         filter: KeyFilter<'a>,

@@ -263,7 +263,7 @@ impl<'a> ApplyRun<'a> {
         if *action == MachineAction::Rejoin {
             let aside = self.fleet.in_time(machine, login.call("set_aside", &[&facts.data_dir])).await?;
             if !aside.trim().is_empty() {
-                self.fleet.tell(machine, aside.trim());
+                self.fleet.tell(machine, format!("moved its data aside; {}", aside.trim()));
             }
         }
         let doing = if first.is_empty() || joins { "restarting" } else { "restarting with a new token" };

@@ -11,9 +11,8 @@ use serde_json::json;
 
 use crate::admin;
 use crate::output::print_table;
-use crate::restore::format_time;
-use crate::snapshot::ServerSnapshots;
 use crate::snapshot::source::open_bucket;
+use crate::snapshot::{ServerSnapshots, format_time};
 use crate::volume::versions::VersionList;
 
 const REPLACED: &str = "the store that a restore, reset or join replaced; it stays until you delete it";

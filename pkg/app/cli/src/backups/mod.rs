@@ -31,7 +31,7 @@ pub fn run(arguments: BackupArguments) -> LocalBoxFuture<'static, anyhow::Result
             BackupCommand::Delete(options) => delete::run(&server, options).await,
             BackupCommand::Test(options) => {
                 check_has_key(&options.source, server.0.snapshot_dir.is_some())?;
-                drill::run(options, &server.directory()).await
+                drill::run(options, &server).await
             }
         }
     })

@@ -1,7 +1,10 @@
 //! The recovery of the whole cluster: its store, if that has to be replaced, and then the data of its claims.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
 
+use admin_api::servers::ServerList;
 use anyhow::{Context as _, bail, ensure};
 use backup::keeper::snapshot_directory;
 use backup::restore::{self, cluster_in};
@@ -16,8 +19,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use membership::reset::describe_aside;
 use recovery::effects::journal::RecoveryJournal;
-use recovery::effects::machines::{self, OtherServers};
-use recovery::facts::{states, volumes};
+use recovery::effects::machines::{self, OtherServers, OwnServer};
+use recovery::facts::{hand_written, states, volumes};
 use recovery::plan::data::id_at;
 use recovery::{RecoveryError, RunningCluster};
 
@@ -30,6 +33,65 @@ use crate::snapshot::source::SnapshotSource;
 use crate::snapshot::volume_drill::VolumeDrill;
 
 const AGAIN: &str = "the recovery is not complete, and the same command goes on from here";
+/// How long the restore of a stopped server waits for the bucket, which it does not need.
+const BUCKET_LIMIT: Duration = Duration::from_secs(20);
+
+/// A state that may replace this machine's store.
+struct CheckedState {
+    found: SnapshotSource,
+    keys: pki::SecretKeys,
+    nodes: Vec<Node>,
+    others: OtherServers,
+}
+
+impl CheckedState {
+    /// `listed` are the servers as this machine's running one knows them.
+    async fn read(request: &RecoveryRequest, own: &OwnServer, listed: Option<ServerList>) -> anyhow::Result<Self> {
+        migrations::check(request.data_dir())?;
+        let mut found =
+            request.named_state(format!("coracle recover {}", request.goal()).trim_end(), backup::ALL_KEYS).await?;
+        crate::snapshot::revocations::keep(&mut found, &request.options.source).await;
+        let keys = request.context.secret_keys(&found.archive)?;
+        if let Some(key) = export::unreadable(&found.archive.state, keys.clone()).first() {
+            bail!(RecoveryError::Undecryptable(key.clone()));
+        }
+        let nodes: Vec<Node> = states::objects(&found.archive, &keys, "nodes")?;
+        let is_rehearsal = request.options.rehearsal || rehearsal::is_marked(request.data_dir());
+        let others = OtherServers::find(listed, own, if is_rehearsal { &[] } else { &nodes });
+        Ok(Self { found, keys, nodes, others })
+    }
+
+    fn refuse_running_servers(&self) -> anyhow::Result<()> {
+        restore::refuse_others(&self.others.members).context("only a --rehearsal may run beside the old cluster")?;
+        Ok(())
+    }
+}
+
+/// The first half of [`restore`], for a server that the user stops and starts. It works without the bucket.
+pub async fn restore_stopped(request: &RecoveryRequest) -> anyhow::Result<()> {
+    let data_dir = request.data_dir();
+    restore::check_stopped(data_dir)?;
+    let mut checked = CheckedState::read(request, &LocalService::find(request)?.describe()?, None).await?;
+    checked.refuse_running_servers()?;
+    let noting = hand_written::note_in_state(&request.context, &mut checked.found.archive);
+    if let Err(error) = tokio::time::timeout(BUCKET_LIMIT, noting).await.context("no answer").and_then(|it| Ok(it?)) {
+        eprintln!(
+            "warning: cannot look for later backups of hand-written volumes, so their pods do not wait: {error:#}"
+        );
+    }
+
+    println!("This machine's server gets {}", describe_loss(&checked.found));
+    replace_store(data_dir, checked.found)?;
+    if rehearsal::is_marked(data_dir) {
+        println!("The server is a rehearsal, because {} exists.", rehearsal::mark_path(data_dir).display());
+    } else {
+        println!("The server takes the cluster's settings, with its bucket and virtual IPs if it has any.");
+    }
+    println!("Now start the server as usual. `coracle recover` then brings back the data that PVCs lack.");
+    println!("Other servers join again with `coracle machine rejoin`.");
+    println!("If this machine has a new address, run `coracle reconnect ADDRESS` on the agents.");
+    Ok(())
+}
 
 /// Replaces this machine's store, and goes on with [`complete`].
 pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> anyhow::Result<()> {
@@ -44,22 +106,14 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     server.check_settings()?;
     server.check_can_stop()?;
 
-    let mut found =
-        request.named_state(format!("coracle recover {}", request.goal()).trim_end(), backup::ALL_KEYS).await?;
-    crate::snapshot::revocations::keep(&mut found, &request.options.source).await;
-    let keys = request.context.secret_keys(&found.archive)?;
-    if let Some(key) = export::unreadable(&found.archive.state, keys.clone()).first() {
-        bail!(RecoveryError::Undecryptable(key.clone()));
-    }
-    let nodes: Vec<Node> = states::objects(&found.archive, &keys, "nodes")?;
     let own = server.describe()?;
-    let others =
-        OtherServers::find(request.servers().await.ok(), &own, if request.options.rehearsal { &[] } else { &nodes });
+    let checked = CheckedState::read(request, &own, request.servers().await.ok()).await?;
     if old.is_none() && !request.options.dry_run {
-        restore::refuse_others(&others.members).context("only a --rehearsal may run beside the old cluster")?;
+        checked.refuse_running_servers()?;
     }
 
-    recovery::facts::hand_written::note_in_state(&request.context, &mut found.archive).await?;
+    let CheckedState { mut found, keys, nodes, others } = checked;
+    hand_written::note_in_state(&request.context, &mut found.archive).await?;
     let (plan, backups) = volumes::plan_state(&request.context, &found.archive, &own.name, request.time()).await?;
     let mut objects = objects_in(&found.archive.state, &keys);
     objects.set_backups(backups.entries.into_iter().map(|entry| entry.repository.volume));
@@ -93,7 +147,11 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     }
     server.stop().await.context(AGAIN)?;
     found.replaces = ended_timelines(request, found.replaces.take(), replaced).await;
-    journal.restored = replace_store(request, &server, &settings, found).context(AGAIN)?;
+    if request.options.rehearsal {
+        rehearsal::mark(data_dir)?;
+    }
+    server.add_settings(&server.drop_in(), &settings).context(AGAIN)?;
+    journal.restored = replace_store(data_dir, found).context(AGAIN)?;
     let (running, journal) = complete(request, &server, journal).await.context(AGAIN)?;
     finish(request, &running, journal).await
 }
@@ -135,19 +193,10 @@ async fn ended_timelines(
 
 /// Returns the ID of the new cluster.
 fn replace_store(
-    request: &RecoveryRequest,
-    server: &LocalService,
-    settings: &BTreeMap<String, String>,
+    data_dir: &Path,
     SnapshotSource { path, archive, replaces }: SnapshotSource,
 ) -> anyhow::Result<Option<u64>> {
-    let data_dir = request.data_dir();
-    if request.options.rehearsal {
-        rehearsal::mark(data_dir)?;
-    }
-    server.add_settings(&server.drop_in(), settings)?;
     succession::restored::forget(data_dir)?;
-
-    migrations::check(data_dir)?;
     let restored = restore::restore((&path, archive), replaces, data_dir, SystemClock.wall().as_secs(), &mut drop)?;
     println!("Restored {} objects{}.", restored.objects, describe_aside(restored.aside.as_ref()));
     Ok(restored.owner.cluster)

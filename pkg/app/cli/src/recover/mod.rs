@@ -2,6 +2,7 @@
 
 mod cluster;
 mod give_up;
+mod lost_servers;
 mod report;
 mod request;
 mod running;
@@ -17,8 +18,7 @@ use recovery::plan::objects::{NAMESPACE, ObjectName};
 use recovery::{GiveUp, RunningCluster};
 use volume_api::volume_operation::VolumeOperation;
 
-pub use self::report::TerminalObserver;
-pub(crate) use self::report::print_promises;
+pub(crate) use self::lost_servers::PVCS_WAIT;
 use self::request::RecoveryRequest;
 
 pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
@@ -60,6 +60,16 @@ pub(crate) async fn cancel_operations(options: RecoverOptions, claim: &ObjectKey
     let plan = GiveUp::of(&request.context, &running, &claim.namespace).await?.for_claim(&claim.name);
     ensure!(plan.has_work(), "no move, restore or promotion of {claim} is under way");
     Ok(plan.run(&request.context, &running).await?)
+}
+
+/// Replaces the store of a stopped server after the checks of a recovery, and leaves the rest to the user.
+pub(crate) async fn restore_stopped(options: RecoverOptions) -> anyhow::Result<()> {
+    cluster::restore_stopped(&RecoveryRequest::of(options, Vec::new())?).await
+}
+
+/// Gives the PVCs of the `lost` servers their data, after a reset.
+pub(crate) async fn recover_lost_servers(options: RecoverOptions, lost: &[String]) -> anyhow::Result<()> {
+    lost_servers::recover_claims(&RecoveryRequest::of(options, Vec::new())?, lost).await
 }
 
 /// The store is replaced only if the argument names its successor.

@@ -27,7 +27,7 @@ use recovery::{RecoveryContext, RunningCluster};
 use super::report::TerminalObserver;
 use super::service;
 use crate::admin;
-use crate::snapshot::source::{SnapshotSource, open_bucket, read_part_and_warn};
+use crate::snapshot::source::{SnapshotSource, open_bucket, read_and_warn};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// A word that is no file is more often a mistake than the name of a snapshot.
@@ -110,6 +110,10 @@ impl RecoveryRequest {
     pub fn open(mut options: RecoverOptions) -> anyhow::Result<Self> {
         let applications = take_applications(&mut options)
             .unwrap_or_else(|why| clap::Error::raw(ErrorKind::ArgumentConflict, format!("{why}\n")).exit());
+        Self::of(options, applications)
+    }
+
+    pub fn of(mut options: RecoverOptions, applications: Vec<ObjectName>) -> anyhow::Result<Self> {
         options.source.bucket.is_read_only = true;
         options.places.data_dir = std::path::absolute(&options.places.data_dir).context("--data-dir")?;
         let context = RecoveryContext {
@@ -214,13 +218,13 @@ impl RecoveryRequest {
             return Ok(SnapshotSource { path, archive, replaces: None });
         }
 
-        let found = read_part_and_warn(&source, directory, filter).await;
+        let found = read_and_warn(&source, directory, filter).await;
         if let Err(error) = &found
             && let Some(offsite::Error::Missing(MissingHistory::Ended(end))) = error.downcast_ref()
         {
             eprintln!("warning: the bucket's last state before that time is of {end:.0}");
             source.to = Some(RestorePoint(Some(*end)));
-            return read_part_and_warn(&source, directory, filter).await;
+            return read_and_warn(&source, directory, filter).await;
         }
         match (&source.file, &self.options.namespace) {
             (Some(file), Some(_)) if !file.exists() => found.context(

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::pin::pin;
 
 use anyhow::{Context as _, anyhow, bail};
-use backup_coverage::{Coverage, InnerBucket};
+use backup_coverage::{Coverage, GapKind, InnerBucket};
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::task::spawn_blocking;
 use config::offsite::{RestorePoint, read_recovery_key};
@@ -20,8 +20,8 @@ use volume_relay::BackupPlace;
 use super::source::{self, SnapshotSource};
 use super::survival::{RecordedSettings, newest_in};
 use super::volume_drill::{DrilledVolume, VolumeDrill, check_whole, is_temporary};
+use super::{ServerSnapshots, format_time};
 use crate::output::printable;
-use crate::restore::format_time;
 
 const UNFINISHED: &str = "the test could not finish";
 
@@ -55,11 +55,12 @@ struct DrillReport {
     is_restorable: bool,
 }
 
-/// `directory` has this machine's snapshots, which count only if no bucket is set.
-pub async fn run(options: DrillOptions, directory: &Path) -> anyhow::Result<()> {
+/// The `server`'s own snapshots count only if no bucket is set.
+pub async fn run(mut options: DrillOptions, server: &ServerSnapshots) -> anyhow::Result<()> {
+    options.source = server.locate(options.source);
     options.keep.as_deref().map(backup::drill::check_unused).transpose()?;
     let mut report = DrillReport::default();
-    let mut outcome = drill(&options, directory, &mut report).await;
+    let mut outcome = drill(&options, &server.directory(), &mut report).await;
     report.is_restorable = outcome.is_ok();
     report.is_unfinished = outcome.as_ref().is_err_and(is_temporary);
     let doubts = std::mem::take(&mut report.doubts);
@@ -193,7 +194,18 @@ async fn restore_and_check(
     if !names_a_state(options) {
         report.doubts.extend(overdue(&settings, state_time, &report.volumes));
     }
+    if !options.skip_volumes {
+        report.doubts.extend(unprotected_claims(&report.coverage));
+    }
     check_whole(&report.volumes)
+}
+
+/// Every PVC should have a backup, wherever its data is, unless the user has accepted the gap.
+fn unprotected_claims(coverage: &Coverage) -> Option<String> {
+    const ACCEPT: &str = "To accept that, annotate each with coracle.io/backup=none";
+    let claims = coverage.gaps.iter().filter(|gap| gap.kind == GapKind::Claim).map(|gap| gap.subject.as_str());
+    let claims = Vec::from_iter(claims).join(", ");
+    (!claims.is_empty()).then(|| format!("these PVCs have no backup, or get no more: {claims}. {ACCEPT}"))
 }
 
 /// If the objects are overdue, so is everything else.

@@ -44,15 +44,12 @@ fn row(timelines: &BackupTimelines, timeline: &BackupTimeline) -> Value {
 }
 
 fn print_table(timelines: &BackupTimelines) {
-    let print = |[id, state, parent, since, last]: [&str; 5], nodes: &str| {
-        println!("{id:<16} {state:<7} {parent:<16} {since:<20} {last:<20} {nodes}");
-    };
-    print(["ID", "STATE", "RESTORED FROM", "SINCE", "LAST WRITE"], "NODES");
-    for timeline in timelines.all() {
+    let cells = |timeline: &BackupTimeline| {
         let row = row(timelines, timeline);
-        let nodes = Vec::from_iter(timeline.nodes.iter().map(String::as_str));
-        let cells =
-            ["id", "state", "restoredFrom", "since", "lastWrite"].map(|field| row[field].as_str().unwrap_or("-"));
-        print(cells, &nodes.join(","));
-    }
+        let text = |field: &str| row[field].as_str().unwrap_or("-").to_owned();
+        let nodes = Vec::from_iter(timeline.nodes.iter().map(String::as_str)).join(",");
+        [text("id"), text("state"), text("restoredFrom"), text("since"), text("lastWrite"), nodes]
+    };
+    let heading = ["ID", "STATE", "RESTORED FROM", "SINCE", "LAST WRITE", "NODES"];
+    crate::output::print_table(heading, timelines.all().iter().map(cells));
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use backup::timeline::ReplacedCluster;
-use backup::{ALL_KEYS, Archive, KeyFilter, restore};
+use backup::{Archive, KeyFilter, restore};
 use component_base::proxy::ProxySettings;
 use config::offsite::{BucketOptions, RestorePoint, SourceOptions};
 use indicatif::ProgressBar;
@@ -48,12 +48,7 @@ pub struct SnapshotSource {
 }
 
 /// Prefers a local file to one of the same name in the bucket, and prints the damage that it meets.
-pub async fn read_and_warn(source: &SourceOptions, directory: &Path) -> anyhow::Result<SnapshotSource> {
-    read_part_and_warn(source, directory, ALL_KEYS).await
-}
-
-/// Like [`read_and_warn`], but keeps only the objects that `filter` chooses.
-pub async fn read_part_and_warn(
+pub async fn read_and_warn(
     source: &SourceOptions,
     directory: &Path,
     filter: KeyFilter<'_>,
@@ -115,7 +110,7 @@ async fn read_moment(
         bar.set_position(done as u64);
     };
     let wanted = RestoreTarget { time: source.to.and_then(|RestorePoint(time)| time), timeline: source.line };
-    let fetched = moment::fetch_part(&bucket, &source.recovery_key()?, wanted, filter, findings, progress).await;
+    let fetched = moment::fetch(&bucket, &source.recovery_key()?, wanted, filter, findings, progress).await;
     bar.finish_and_clear();
     let FetchedArchive { archive, replaces } = fetched?;
     Ok(SnapshotSource { path: bucket.location("").into(), archive, replaces: Some(replaces) })

@@ -1,4 +1,4 @@
-//! The volumes' part of `coracle snapshot drill`: reads every byte of each volume's newest backup.
+//! The volumes' part of `coracle backup test`: reads every byte of each volume's newest backup.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -113,11 +113,8 @@ impl VolumeDrill {
         for volume in bound {
             let checked = match newest_backup(volume, &contents, place) {
                 Ok(Some(backup)) => self.verify(&shelf, &secret, backup).await.map(|()| &backup.copy),
-                Ok(None) if volume.record.is_excluded || volume.node.is_empty() => continue,
-                Ok(None) => {
-                    notes.push(format!("the data of the PVC {} has no backup", volume.claim));
-                    continue;
-                }
+                // The coverage names such a PVC.
+                Ok(None) => continue,
                 Err(error) => Err(error),
             };
             if checked.as_ref().is_err_and(is_temporary) {

@@ -167,7 +167,7 @@ impl World {
 
     async fn fetch(&self, wanted: RestoreTarget) -> (Result<FetchedArchive, Error>, DamageReport) {
         let mut findings = DamageReport::default();
-        (moment::fetch(self.bucket(), &self.key, wanted, &mut findings, |_, _| {}).await, findings)
+        (moment::fetch(self.bucket(), &self.key, wanted, backup::ALL_KEYS, &mut findings, |_, _| {}).await, findings)
     }
 
     async fn latest(&self) -> Result<backup::Archive, Error> {

@@ -13,7 +13,15 @@ async fn a_snapshot_comes_back_only_whole_and_with_its_key() {
     assert_eq!(archive.state.digest(), world.keeper.storage().state().digest());
     let other = RecoveryKey::parse(&RecoveryKey::generate().0).unwrap();
     assert!(matches!(bucket.fetch(&saved.name, &other).await, Err(Error::WrongKey(_))));
-    let latest = moment::fetch(bucket, &other, RestoreTarget::default(), &mut DamageReport::default(), |_, _| {}).await;
+    let latest = moment::fetch(
+        bucket,
+        &other,
+        RestoreTarget::default(),
+        backup::ALL_KEYS,
+        &mut DamageReport::default(),
+        |_, _| {},
+    )
+    .await;
     assert!(matches!(latest, Err(Error::WrongKey(_))));
     world.change(&format!("{}.age", saved.name), |bytes| *bytes.last_mut().unwrap() ^= 1).await;
     let error = bucket.fetch(&saved.name, &world.key).await.err().unwrap().to_string();

@@ -33,12 +33,6 @@ fn note(object: &mut Value, listing: &BackupListing) -> Result<bool, RecoveryErr
     Ok(true)
 }
 
-/// Whether the state has a hand-written volume of which it knows no backups. It needs no key.
-pub fn has_candidates(archive: &Archive) -> bool {
-    let volumes = export::objects_of(&archive.state, pki::SecretKeys::default(), VOLUMES);
-    volumes.iter().any(|object| candidate_in(object).is_some())
-}
-
 /// For a state that replaces the store.
 pub async fn note_in_state(context: &RecoveryContext, archive: &mut Archive) -> Result<(), RecoveryError> {
     let secret_keys = context.secret_keys(archive)?;

@@ -27,5 +27,6 @@ pub mod promise;
 mod relocation;
 #[cfg(test)]
 mod tests;
+pub mod unattended;
 mod version;
 pub mod writes;

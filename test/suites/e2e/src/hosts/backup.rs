@@ -34,7 +34,7 @@ pub fn restored() -> anyhow::Result<()> {
         let file = step("a snapshot is saved", || saved(&hosts[0]))?;
         k.run("create configmap after")?;
         step("while a server runs, nothing is restored", || {
-            refused(&hosts[0], &format!("snapshot restore {file}"), &["in use by process"])
+            refused(&hosts[0], &format!("snapshot restore {file}"), &["in use by a running server"])
         })?;
         let pods = containers(&k, "server-1")?;
         let processes = pod_processes(&hosts[0]);
@@ -136,9 +136,16 @@ fn damaged(host: &Host, file: &str) -> anyhow::Result<()> {
 }
 
 fn restore(host: &Host, file: &str) -> anyhow::Result<()> {
-    let said = host.coracle(&format!("snapshot restore {file}"))?;
-    said.lines().filter(|line| line.starts_with("Done")).for_each(|line| println!("    {line}"));
-    Ok(())
+    host.coracle(&format!("snapshot restore {file}")).map(drop)
+}
+
+/// Runs a restore while the host reaches no other server, so that it goes ahead although those run.
+pub(super) fn out_of_reach<T>(host: &Host, restore: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    const RULE: &str = "ipproto tcp dport 2380 blackhole";
+    host.run(&format!("ip rule add {RULE}"))?;
+    let outcome = restore();
+    host.run(&format!("ip rule delete {RULE}"))?;
+    outcome
 }
 
 fn same_host(host: &mut Host, k: &Kubectl, file: &str) -> anyhow::Result<()> {
@@ -203,7 +210,6 @@ pub fn reset() -> anyhow::Result<()> {
 
         step("the third is reset", || {
             let said = hosts[2].coracle("server --cluster-reset")?;
-            said.lines().filter(|line| line.starts_with("Done")).for_each(|line| println!("    {line}"));
             ensure!(said.contains("server-1, server-2") && said.contains("--resync"), "{said}");
             refused(&hosts[2], "server --cluster-reset", &["has been reset", "reset-flag"])
         })?;
@@ -226,7 +232,7 @@ pub fn reset() -> anyhow::Result<()> {
                 hosts[number].launch(&format!("server --server {url} --token {token} --resync"))?;
                 wait_members(&hosts[2], number + 2)?;
             }
-            ensure!(hosts[0].run("ls /var/lib/coracle")?.contains("server-old-"), "the old data is gone");
+            ensure!(hosts[0].coracle("backup ls")?.contains("replaced-"), "the old data is gone");
             let count = hosts.len();
             wait_nodes(&hosts[0].kubectl()?, hosts, count)
         })?;

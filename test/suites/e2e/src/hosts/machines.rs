@@ -105,7 +105,7 @@ fn after_reset(first: &Host, second: &Host) -> anyhow::Result<()> {
     at_terminal(first, "coracle server --cluster-reset", "y", 0, &["machine rejoin"])?;
     first.run("systemctl start coracle")?;
 
-    at_terminal(second, "coracle machine rejoin", "y\nkeep", 0, &["kept-server-old-", "has joined"])?;
+    at_terminal(second, "coracle machine rejoin", "y", 0, &["coracle recover replaced-", "has joined"])?;
     ensure!(second.dir.join(MANIFEST).exists(), "the manifest is gone");
     wait_members(first, 2)
 }

@@ -195,7 +195,7 @@ fn refusals(host: &Host, name: &str, key: &str) -> anyhow::Result<()> {
     refused(
         host,
         &format!("snapshot restore --to=2999-01-01T00:00:00Z --recovery-key={key}"),
-        &["the log archive ends at"],
+        &["that time has not come yet"],
     )?;
     let url = format!("{BUCKET}/one/{name}.age");
     let copy = work_dir().join("copy.age");

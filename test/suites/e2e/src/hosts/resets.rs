@@ -52,7 +52,7 @@ pub fn starts_no_second_writer() -> anyhow::Result<()> {
             let said = output_of(&hosts[1], "server --cluster-reset", 0)?;
             until_taken_over(&hosts[1])?;
             ensure!(k.until_ok(WRITER)? == "server-1" && k.run(NODES)? == "server-1 server-2", "its work was taken");
-            ensure!(said.contains("coracle-killall") && said.contains("shop/data-db-0"), "the plan lacks a name");
+            ensure!(said.contains("coracle-killall"), "the plan lacks the way out");
             Ok(())
         })?;
         step("the advice moves it", || {
@@ -97,7 +97,7 @@ pub fn leaves_the_choice() -> anyhow::Result<()> {
             wait_members(&hosts[0], 2)?;
             k.until(MARKS, |marks| marks == "fast,spare")?;
             database(&hosts[1..])?.expect("later")?;
-            ensure!(said.contains("`coracle recover /var/lib/coracle/server-old-"), "{said}");
+            ensure!(said.contains("`coracle recover replaced-"), "{said}");
             Ok(())
         })?;
         step("its old store is brought back", || bring_back_old_store(hosts))
@@ -105,9 +105,9 @@ pub fn leaves_the_choice() -> anyhow::Result<()> {
 }
 
 fn bring_back_old_store(hosts: &[Host]) -> anyhow::Result<()> {
-    let old = hosts[0].run("find /var/lib/coracle -maxdepth 1 -name server-old-* -printf %f")?;
-    println!("{}", hosts[0].coracle(&format!("recover /var/lib/coracle/{old} --yes"))?);
-    hosts[0].run(&format!("test -d /var/lib/coracle/kept-{old}/db"))?;
+    let old = hosts[0].run("find /var/lib/coracle/snapshots -name replaced-* -printf %f")?;
+    println!("{}", hosts[0].coracle(&format!("recover {old} --yes"))?);
+    ensure!(hosts[0].coracle("backup ls")?.matches("replaced-").count() == 2, "a replaced store is gone");
 
     wait_members(&hosts[0], 2)?;
     hosts[0].kubectl_at(VIP)?.lacks("configmap after-the-reset")?;
@@ -126,12 +126,10 @@ pub fn takes_a_newer_backup() -> anyhow::Result<()> {
             hosts[1].kubectl()?.run("create configmap latest").map(drop)
         })?;
         hosts[0].switch_off()?;
-        hosts[1].kill()?;
 
         step("a person accepts the loss", || {
             let line = format!("{} server --cluster-reset", hosts[1].program.display());
             converse(hosts[1].command("script".as_ref()), &line, "y\ny", 0, &[])?;
-            hosts[1].relaunch()?;
             hosts[1].kubectl()?.until(WRITER, |node| node == "server-2")?;
             database(&hosts[1..])?.expect("later")
         })

@@ -107,5 +107,5 @@ fn mounted(hosts: &mut [Host]) -> anyhow::Result<()> {
         let names = hosts[0].kubectl()?.until_ok("get configmaps -o name")?;
         ensure!(names.contains("later") == has_later, "after {line}, the cluster has {names}");
     }
-    shell(&hosts[0], &format!("mountpoint {SERVER}/db && ls {SERVER}-old-*/db/FORMAT")).map(drop)
+    shell(&hosts[0], &format!("mountpoint {SERVER}/db && ls {SERVER}/../snapshots/replaced-*")).map(drop)
 }

@@ -34,7 +34,9 @@ pub fn rejoined() -> anyhow::Result<()> {
             rejoin(servers, 2, "second")
         })?;
         step("the same snapshot again, while the others run", || {
-            restore(&servers[1..2], &servers[1], &snapshot)?;
+            let again = || restore(&servers[1..2], &servers[1], &snapshot);
+            ensure!(again().is_err(), "a second cluster was made beside the running one");
+            crate::hosts::backup::out_of_reach(&servers[1], again)?;
             refused("apply --yes", &["nothing was changed", "the earlier one still runs"])?;
             stop(servers)?;
             rejoin(servers, 1, "second")

@@ -65,10 +65,10 @@ fn bring_back(page: &Page, first: &mut Host) -> anyhow::Result<()> {
 
     page.run(first, JOIN, 0)?;
     page.run(first, STEP, 0)?;
-    let old_data = first.run("find /var/lib/coracle -maxdepth 1 -name server-old-* -printf %f")?;
+    let old_data = first.run("find /var/lib/coracle/snapshots -name replaced-*")?;
     // A reader who runs it twice keeps the data from before the takeover.
     page.run(first, STEP, 0)?;
-    first.run(&format!("test -d /var/lib/coracle/kept-{old_data}/db"))?;
+    first.run(&format!("ls {}", Vec::from_iter(old_data.lines()).join(" ")))?;
 
     let status = page.repeat(first, STEP, 1)?;
     ensure!(status.contains("If server-2 is lost"), "the roles are not swapped: {status}");

@@ -60,7 +60,8 @@ pub fn named() -> anyhow::Result<()> {
         let blank = &hosts[1];
         let recover = format!("recover {file} --yes");
         blank.write("etc/config.yaml", &EVICTION.trim_start_matches('-').replacen('=', ": ", 1))?;
-        case("the test names the same", &|| says(blank, &format!("backup test {file}"), &NAMED));
+        case("the test names the same", &|| says(blank, &format!("backup test {file} --skip-volumes"), &NAMED[1..]));
+        case("a PVC without a backup fails it", &|| refused(blank, &format!("backup test {file}"), &["shop/share"]));
         case("the plan names the same", &|| says(blank, &format!("{recover} --dry-run"), &NAMED));
         case("an unfinished recovery is not green", &|| interrupt(blank, &recover));
         case("the recovery names what does not run", &|| says(blank, &recover, &STRANDED));

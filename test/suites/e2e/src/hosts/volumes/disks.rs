@@ -120,7 +120,7 @@ fn spare(hosts: &mut [Host]) -> anyhow::Result<()> {
     Application::start(hosts, "copied", "often", &["data"])?;
 
     fs::copy(hosts[0].path(&save(&hosts[0])?), hosts[2].dir.join("data/moved"))?;
-    hosts[2].coracle("snapshot restore /var/lib/coracle/moved")?;
+    crate::hosts::backup::out_of_reach(&hosts[2], || hosts[2].coracle("snapshot restore /var/lib/coracle/moved"))?;
     hosts[2].launch("server")?;
     let copy = hosts[2].kubectl()?;
     // Otherwise the deletion would wait for a last backup, which the node refuses too.

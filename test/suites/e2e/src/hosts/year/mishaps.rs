@@ -67,7 +67,8 @@ impl Year<'_> {
     pub(super) fn start_second_line(&mut self) -> anyhow::Result<()> {
         let production = self.wait_until_archived()?["line"].as_str().context("the drill names no line")?.to_owned();
         let spare = &mut self.hosts[SPARE];
-        spare.coracle(&format!("snapshot restore --to=latest --recovery-key={}", self.key))?;
+        let restore = format!("snapshot restore --to=latest --recovery-key={}", self.key);
+        crate::hosts::backup::out_of_reach(spare, || spare.coracle(&restore))?;
         spare.launch("server")?;
         wait_until_ready(spare)?;
         self.ledger.clone().change(&spare.kubectl()?, &mut self.random)?;

@@ -1,11 +1,7 @@
-//! A reset is the administrator's word that the servers which stay silent are off. So their Nodes and pods are deleted, and
-//! their claims start from copies if their classes or a person allow that. A machine that answers keeps everything.
+//! A reset is the administrator's word that the servers which stay silent are off. The reset leaves their names in a file,
+//! and the next start deletes their Nodes and pods. A machine that answers keeps everything.
 //!
-//! [`forecast`] tells before the reset what each claim would get. The reset leaves the agreed part in a file, which the next
-//! start works off. `plan` has the decisions of that start.
-
-pub mod forecast;
-mod plan;
+//! Their PVCs are the business of `coracle recover`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,20 +11,25 @@ use client::{Api, Cached as _, Client};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::task::spawn_blocking;
+use failover::suspicion::is_server;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::{DeleteParams, ListParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, ListParams, Preconditions};
+use serde::{Deserialize, Serialize};
 use storage::Storage;
-use volume_api::volume_operation::VolumeOperation;
-use volume_plan::{observe, survey};
 
-pub use self::plan::DroppedServer;
 use crate::error::Error;
 use crate::{files, inheritance};
 
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// The nodes with the copies have about five minutes to report them. A much later promotion would be a surprise.
-const ROUNDS_MAX: usize = 25;
+
+/// A server that a reset has dropped, and whose machine was silent.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DroppedServer {
+    pub name: String,
+    /// Where it listened for the other servers.
+    pub address: String,
+}
 
 fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("server/dropped.json")
@@ -43,10 +44,15 @@ pub fn request(data_dir: &Path, mut dropped: Vec<DroppedServer>) -> Result<(), E
     files::write(&path(data_dir), &dropped)
 }
 
+/// Whether the start after a reset has yet to deal with the dropped servers.
+pub fn is_pending(data_dir: &Path) -> bool {
+    path(data_dir).exists()
+}
+
 /// Takes the work of the dropped servers in the background, if a reset has left any, and awaits their return.
 pub fn start(client: Client, storage: Storage, data_dir: PathBuf, shutdown: &Shutdown) {
     inheritance::start(client.clone(), shutdown);
-    if !path(&data_dir).exists() {
+    if !is_pending(&data_dir) {
         return;
     }
     shutdown.spawn_until_triggered(async move {
@@ -59,43 +65,24 @@ pub fn start(client: Client, storage: Storage, data_dir: PathBuf, shutdown: &Shu
 }
 
 async fn run(client: &Client, storage: &Storage, data_dir: &Path) -> Result<(), Error> {
-    let mut dropped: Vec<DroppedServer> = files::read(&path(data_dir))?.unwrap_or_default();
-    dropped = still_silent(dropped).await;
-    for server in &dropped {
-        let node = Api::<Node>::all(client.clone()).get_opt(&server.name).await?;
-        if plan::is_gone(&server.name, node.as_ref(), &member_names(storage).await) {
-            tracing::warn!(
-                server = server.name,
-                "deleting the Node and the pods of a server that the reset has dropped"
-            );
-            retire(client, &server.name).await?;
+    let dropped: Vec<DroppedServer> = files::read(&path(data_dir))?.unwrap_or_default();
+    for DroppedServer { name, address } in dropped {
+        if is_machine_on(address).await {
+            tracing::warn!(server = name, "the machine of a dropped server is on; leaving its work to it");
+            continue;
         }
-    }
-
-    let mut pauses = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
-    for _ in 0..ROUNDS_MAX {
-        let members = member_names(storage).await;
-        dropped.retain(|server| !members.contains(&server.name));
-        if !promote_copies(client, &dropped).await? {
-            break;
+        let node = Api::<Node>::all(client.clone()).get_opt(&name).await?;
+        if is_gone(&name, node.as_ref(), &member_names(storage).await) {
+            tracing::warn!(server = name, "deleting the Node and the pods of a server that the reset has dropped");
+            retire(client, &name).await?;
         }
-        pauses.wait().await;
-        dropped = still_silent(dropped).await;
     }
     files::remove(&path(data_dir))
 }
 
-/// Leaves out the servers whose machines have been switched on since the reset.
-async fn still_silent(dropped: Vec<DroppedServer>) -> Vec<DroppedServer> {
-    let mut silent = Vec::new();
-    for server in dropped {
-        if is_machine_on(server.address.clone()).await {
-            tracing::warn!(server = server.name, "the machine of a dropped server is on; leaving its work to it");
-        } else {
-            silent.push(server);
-        }
-    }
-    silent
+/// Whether a dropped server has not joined again, as a server or as an agent.
+fn is_gone(name: &str, node: Option<&Node>, members: &[String]) -> bool {
+    node.is_none_or(is_server) && !members.iter().any(|member| member == name)
 }
 
 /// Whether anything answers at `address`, if only with a refusal.
@@ -105,26 +92,6 @@ pub async fn is_machine_on(address: String) -> bool {
 
 async fn member_names(storage: &Storage) -> Vec<String> {
     storage.members().await.into_iter().map(|member| member.name).collect()
-}
-
-/// Returns whether volumes still wait.
-async fn promote_copies(client: &Client, dropped: &[DroppedServer]) -> kube::Result<bool> {
-    // In this order, an operation that ends in between is not repeated.
-    let operations = survey::running_operations(client).await?;
-    let mut facts = observe::read(client, None).await?;
-    facts.operations = operations;
-
-    let plan = plan::promotions(&facts, dropped);
-    for operation in &plan.operations {
-        let namespace = operation.namespace();
-        tracing::warn!(
-            namespace,
-            claims = operation.spec.claims.join(", "),
-            "starting PVCs from their copies after the reset"
-        );
-        Api::<VolumeOperation>::namespaced(client.clone(), namespace).create(&PostParams::default(), operation).await?;
-    }
-    Ok(plan.is_unfinished)
 }
 
 /// Deletes the Node and the pods of a machine that is off. If it returns, it gets its labels and taints again.
@@ -151,5 +118,21 @@ fn unless_gone(outcome: kube::Result<()>) -> kube::Result<()> {
     match outcome {
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
         outcome => outcome,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_machine_that_has_joined_again_keeps_its_node() {
+        let server: Node =
+            from_value(json!({"metadata": {"labels": {failover::suspicion::SERVER_LABEL: "true"}}})).unwrap();
+        let members = ["b".to_owned()];
+        assert!(is_gone("a", Some(&server), &members) && is_gone("a", None, &members));
+        assert!(!is_gone("b", Some(&server), &members) && !is_gone("a", Some(&Node::default()), &members));
     }
 }
