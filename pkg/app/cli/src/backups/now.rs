@@ -10,6 +10,7 @@ use config::joining::AdminOptions;
 use config::volumes::ClaimSelection;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume};
 use kube::api::ListParams;
+use offsite::DiskAddress;
 use volume_api::backup_request::BackupLifetime;
 use volume_api::hand_written;
 use volume_api::volume::LocalVolume;
@@ -49,11 +50,14 @@ pub async fn run(admin: &AdminOptions, options: &BackupNowOptions) -> anyhow::Re
     }
     match &saved.uploaded {
         Some(location) => println!("The cluster's objects are in {location}."),
-        None => println!(
-            "The cluster's objects are in {} on {}. `coracle backup setup URL` keeps backups off site.",
-            saved.directory.display(),
-            saved.node
-        ),
+        None => {
+            let home = settings.value_of("etcd-s3-endpoint").and_then(DiskAddress::parse).and_then(|disk| disk.server);
+            let advice = match home.filter(|_| settings.value_of("etcd-s3") == Some("true")) {
+                Some(home) => format!("The disk gets them from {home}, by the schedule or if you run this there"),
+                None => "`coracle backup setup URL` keeps backups off site".to_owned(),
+            };
+            println!("The cluster's objects are in {} on {}. {advice}.", saved.directory.display(), saved.node);
+        }
     }
 
     if options.claims.is_empty() {
