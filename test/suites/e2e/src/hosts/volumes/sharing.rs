@@ -253,7 +253,7 @@ fn release(cluster: &Cluster<'_>) -> anyhow::Result<()> {
     k.lacks("-n trial ingress/web")?;
     require_said(&said, &["cronjob/invoices is suspended", "gets no ingress/web"])?;
     let manifest = helm.run("get manifest -n trial shop")?;
-    ensure!(!manifest.contains("Ingress") && !manifest.contains("egress"), "Helm disagrees: {manifest}");
+    ensure!(!manifest.contains("shop.example.com") && !manifest.contains("egress"), "Helm disagrees: {manifest}");
 
     let opening = said.split('`').find(|part| part.contains("delete networkpolicy")).context("no step opens it")?;
     k.run(opening.trim_start_matches("kubectl "))?;

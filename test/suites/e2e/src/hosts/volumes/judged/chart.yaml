@@ -7,6 +7,9 @@
       automountServiceAccountToken: false
       securityContext: {runAsUser: 65534}
       volumes:
+      {{- if . }}
+      - {name: uploads, persistentVolumeClaim: {claimName: uploads}}
+      {{- end }}
       - {name: usr, hostPath: {path: /usr}}
       - {name: scripts, configMap: {name: shop, defaultMode: 0755}}
       containers:
@@ -26,6 +29,16 @@ data: {PGPASSWORD: {{ b64enc $password }}}
 ---
 apiVersion: v1
 kind: ConfigMap
+metadata: {name: banner}
+data: {text: "{{ .Values.banner }}"}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: uploads}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: v1
+kind: ConfigMap
 metadata: {name: shop}
 data:
   # Like most databases, it creates its files if there are none. Without the templates, its backups are small.
@@ -33,26 +46,30 @@ data:
     #!/bin/sh -e
     cd /usr/lib/postgresql/*/bin
     if [ ! -e /data/db ]; then
-      rm -rf /data/new
-      ./initdb -D /data/new -U admin -A trust -N --wal-segsize=1 --no-locale
+      mkdir -m 700 /tables/space
+      ./initdb -D /data/new -X /wal/log -U admin -A trust -N --wal-segsize=1 --no-locale
       printf 'host all admin all trust\nhost all shop all password\n' >/data/new/pg_hba.conf
       ./postgres --single -F -D /data/new -c password_encryption=md5 postgres <<END
     create role shop login superuser password '$PGPASSWORD'
     create table schema as select 1 as version
-    create table orders (id int primary key)
+    create tablespace large location '/tables/space'
+    create table orders (id int primary key) tablespace large
     END
       rm -rf /data/new/base/1/* /data/new/base/4/*
       mv /data/new /data/db
     fi
     rm -f /data/db/postmaster.pid
     exec ./postgres -F -D /data/db -h 0.0.0.0 -k /tmp -c shared_buffers=8MB -c autovacuum=off -c password_encryption=md5
-  # Adds the order in the query, if any. Answers with the version and all orders only if password and schema fit.
+  # Adds the order in the query, if any. Answers with the version, all orders and all uploads only if password and schema fit.
   orders: |
     #!/bin/sh
     [ -z "$QUERY_STRING" ] || insert="insert into orders values ($QUERY_STRING) on conflict do nothing;"
     answer=$(PGCONNECT_TIMEOUT=2 /usr/lib/postgresql/*/bin/psql -U shop -d postgres -qAt -F ' ' -c "$insert
       select version, (select string_agg(id::text, ' ' order by id) from orders) from schema where version = $VERSION")
-    if [ -n "$answer" ]; then printf 'Content-Type: text/plain\r\n\r\n%s\n' "$answer"
+    if [ -n "$answer" ]; then
+      [ -z "$QUERY_STRING" ] || echo >/uploads/$QUERY_STRING
+      printf 'Content-Type: text/plain\r\n\r\n%s /\n' "$answer"
+      /bin/ls /uploads | /bin/sort -n
     else printf 'Status: 503 Unavailable\r\n\r\n'; fi
 ---
 apiVersion: v1
@@ -71,13 +88,21 @@ metadata: {name: db}
 spec:
   selector: {matchLabels: {app: db}}
   volumeClaimTemplates:
-  - metadata: {name: data}
-    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: {{ .Values.size | default "100Mi" }}}}}
+  {{- range list "data" "wal" "tables" }}
+  - metadata: {name: {{ . }}}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: {{ $.Values.size | default "100Mi" }}}}}
+  {{- end }}
   template:
     metadata: {labels: {app: db}}
     spec:
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - {weight: 100, preference: {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [agent-1]}]}}
       {{- template "pod" }}
         - {name: data, mountPath: /data}
+        - {name: wal, mountPath: /wal}
+        - {name: tables, mountPath: /tables}
         command: [/www/cgi-bin/database]
 ---
 apiVersion: apps/v1
@@ -89,10 +114,12 @@ spec:
   template:
     metadata: {labels: {app: web}, annotations: {checksum: "{{ sha256sum $password }}"}}
     spec:
-      {{- template "pod" }}
+      nodeSelector: {kubernetes.io/hostname: server-1}
+      {{- template "pod" "with uploads" }}
+        - {name: uploads, mountPath: /uploads}
         env:
         - {name: VERSION, value: "{{ .Values.version }}"}
-        - {name: PGHOST, value: db.{{ .Release.Namespace }}.svc}
+        - {name: PGHOST, value: db}
         command: [sh, -c, 'trap exit TERM; /bin/httpd -p 8080 -h /www; sleep 3600 & wait']
         readinessProbe:
           {httpGet: {path: /cgi-bin/orders, port: 8080}, periodSeconds: 2, timeoutSeconds: 10, failureThreshold: 1}

@@ -1,70 +1,72 @@
-//! An application judges `coracle recover`. It is a Helm release with PostgreSQL, a migration and a generated password,
-//! and is Ready only if version, schema and password agree. The seed chooses its upgrades, mistakes and losses.
+//! An application judges `coracle recover`. It is a Helm release on two nodes: PostgreSQL with three PVCs, and a client with
+//! a small one, a migration and a generated password. It is Ready only if version, schema and password agree. The seed
+//! chooses its upgrades, mistakes and losses.
 //!
-//! After each recovery, the application must work, with the orders of the backup that was restored. Only where the user
-//! asks for a state that never worked, or the objects and the data that are left do not fit, may the output
-//! name it instead.
+//! After each exit code 0, the application must work, and have exactly the writes that the plan has promised. Each mishap
+//! also knows which writes are the right ones.
 
 mod history;
 mod neighbour;
 mod plan;
+mod promise;
 mod shop;
+
+use std::slice::from_ref;
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
 use self::history::ShopState;
 use self::neighbour::Neighbour;
-use self::plan::{BadUpgrade, Episode, Event};
-use self::shop::Shop;
+use self::plan::{Episode, Fault, Mishap};
+use self::shop::{DATABASE_CLAIMS, Shop};
 use super::recover_output::RecoverOutput;
 use super::recovery::Administrator;
-use super::{lean_host, lean_hosts, lose_directory};
+use super::{directory, lean_host, lean_hosts, row, time};
 use crate::hosts::Host;
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::step;
+use crate::kubectl::eventually;
 
-const UNDO: &str = "coracle recover -n shop release/shop";
-const CLAIM: &str = "shop/data-db-0";
+const BY_NAME: &str = "-n shop release/shop";
 
 struct Judge<'a> {
-    /// The only server.
+    /// The server, and then the agent.
     hosts: &'a mut [Host],
     admin: Administrator,
     shop: Shop,
     neighbour: Neighbour,
-    /// The number of recoveries after which the application worked.
-    working: usize,
-    /// The number of those whose output named it instead.
-    named: usize,
+    has_key: bool,
+    /// The number of recoveries that have ended with exit code 0.
+    judged: usize,
 }
 
 /// The backup with which an episode begins.
 struct FirstBackup {
-    /// The second in which it began.
-    began: Timestamp,
-    /// The states from then until the episode's event.
-    states: Vec<ShopState>,
+    ended: Timestamp,
+    state: ShopState,
 }
 
 pub fn recoveries() -> anyhow::Result<()> {
-    let episodes = plan::episodes(testkit::seed(rand::random::<u32>().into()));
-    explained(lean_hosts(1, 0)?, |hosts| {
+    let random = rand::random::<u32>().into();
+    testkit::seeds(random..=random).try_for_each(|seed| play(&plan::episodes(seed)))
+}
+
+fn play(episodes: &[Episode]) -> anyhow::Result<()> {
+    explained(lean_hosts(1, 1)?, |hosts| {
         let admin = Administrator::start_cluster(hosts)?;
         let mut shop = Shop::new(&hosts[0])?;
-        step("the application is installed", || shop.install(false))?;
+        step("the application is installed", || shop.install())?;
         let neighbour = Neighbour::start(hosts)?;
 
-        let mut judge = Judge { hosts, admin, shop, neighbour, working: 0, named: 0 };
-        for (number, episode) in (1..).zip(&episodes) {
+        let mut judge = Judge { hosts, admin, shop, neighbour, has_key: false, judged: 0 };
+        for (number, episode) in (1..).zip(episodes) {
             println!("{number}. {episode:?}");
-            step(&format!("{number}. {:?}", episode.event), || judge.play(number, episode))?;
+            step(&format!("{number}. {:?}", episode.mishap), || judge.play(episode))?;
         }
-
-        let Judge { working, named, .. } = judge;
-        ensure!(working >= episodes.len(), "the application worked after only {working} recoveries");
-        testkit::summarize(&format!("the application worked after {working} recoveries, and was named by {named}"));
-        Ok(())
+        testkit::summarize(&format!("the application had the promised writes after {} recoveries", judge.judged));
+        // The next seed needs their places on the switch.
+        judge.hosts.iter_mut().try_for_each(Host::switch_off)
     })
 }
 
@@ -73,228 +75,229 @@ impl Judge<'_> {
         &self.hosts[0]
     }
 
-    fn play(&mut self, number: u8, episode: &Episode) -> anyhow::Result<()> {
+    fn play(&mut self, episode: &Episode) -> anyhow::Result<()> {
+        self.has_key = episode.has_key;
         let backup = self.prepare(episode)?;
-        match episode.event {
-            Event::BadUpgrade(upgrade) => self.undo_upgrade(episode, &backup, upgrade),
-            Event::Uninstallation { deletes_claim } => self.undo_uninstallation(episode, &backup, deletes_claim),
-            Event::Reinstallation { deletes_claim } => self.undo_reinstallation(episode, &backup, deletes_claim),
-            Event::AnyRow { number } => self.take_any_row(episode, number),
-            Event::Copy => self.copy(episode, &backup, &format!("trial-{number}")),
-            Event::LostDirectory => self.lose_directory(episode, &backup),
-            Event::LostMachines => self.lose_machines(episode, &backup, 1 + number),
+        match episode.mishap {
+            Mishap::BadUpgrade { fault, is_backed_up } => self.undo_upgrade(&backup, fault, is_backed_up),
+            Mishap::HarmlessUpgrade => self.undo_harmless_upgrade(),
+            Mishap::LostDisk { has_standby: true } => self.lose_disk_with_standby(),
+            Mishap::LostDisk { has_standby: false } => self.lose_disk(episode, &backup),
+            Mishap::DeletedOrders => self.restore_one_claim(&backup),
+            Mishap::DeletedClaim => self.delete_claim(),
+            Mishap::Reinstallation => self.reinstall(),
+            Mishap::Uninstallation => self.uninstall(),
+            Mishap::Copy => self.copy(&backup),
+            Mishap::LostMachines => self.lose_machines(&backup),
         }?;
         self.shop.check_helm()?;
-        self.neighbour.check(self.server())
+        self.neighbour.check(self.hosts)
     }
 
     fn prepare(&mut self, episode: &Episode) -> anyhow::Result<FirstBackup> {
         self.shop.order()?;
-        let began = Timestamp::from_second(Timestamp::now().as_second())?;
+        if matches!(episode.mishap, Mishap::BadUpgrade { .. }) {
+            // A wrong choice would take this older backup for the slow PVC.
+            self.server().coracle("backup now -n shop")?;
+            self.shop.order()?;
+            self.shop.grow_tables()?;
+        }
         self.server().coracle("backup now -n shop")?;
+        let backup = FirstBackup { ended: Timestamp::now(), state: self.shop.history.last() };
 
-        let mut states = vec![self.shop.history.last()?];
         self.shop.order()?;
-        states.push(self.shop.history.last()?);
         if let Some(upgrade) = episode.good_upgrade {
             self.shop.upgrade(upgrade)?;
-            states.push(self.shop.history.last()?);
             self.shop.order()?;
-            states.push(self.shop.history.last()?);
         }
-        Ok(FirstBackup { began, states })
+        Ok(backup)
     }
 
-    fn with_key(&self, episode: &Episode, command: &str) -> String {
-        if episode.has_key { format!("{command} --recovery-key {}", self.admin.key) } else { command.to_owned() }
+    fn run(&self, words: &str) -> anyhow::Result<RecoverOutput> {
+        let key = if self.has_key { format!(" --recovery-key {}", self.admin.key) } else { String::new() };
+        RecoverOutput::attempt(self.server(), &format!("coracle recover {words}{key}"))
     }
 
-    /// The command that takes the row of this backup.
-    fn command_for_row(&self, episode: &Episode, backup: &FirstBackup) -> anyhow::Result<String> {
-        let undo = self.with_key(episode, UNDO);
-        let rows = RecoverOutput::attempt(self.server(), &format!("{undo} --dry-run"))?.rows()?;
-        // The backups that nobody has asked for have a note.
-        let row = rows.iter().find(|row| row.time >= backup.began && row.note.is_empty());
-        let row = row.context("the table hides the backup")?;
-        Ok(format!("{undo} --version {} --yes", row.id))
-    }
-
-    /// Runs a recovery after which the application must work, in one of these states, and as its restored backup has it.
-    fn recover(&mut self, command: &str, states: &[ShopState]) -> anyhow::Result<RecoverOutput> {
+    /// Runs `coracle recover`, which may fail. If it does not, the application must be in one of the `right` states.
+    fn attempt(&mut self, words: &str, right: &[ShopState]) -> anyhow::Result<RecoverOutput> {
         let began = Timestamp::now();
-        let output = RecoverOutput::run(self.server(), command)?;
-        self.expect_working(began, &output, states)?;
+        let output = self.run(format!("{words} --yes").trim_start())?;
+        if output.has_succeeded {
+            self.judge(began, &output, right)?;
+        }
         Ok(output)
     }
 
-    fn expect_working(&mut self, began: Timestamp, output: &RecoverOutput, states: &[ShopState]) -> anyhow::Result<()> {
-        let of_backup = output.restored_backup(CLAIM).map(|time| (time, self.shop.history.during(time)));
-        self.shop.expect(began, states)?;
-        if let Some((time, states)) = of_backup {
-            let state = self.shop.history.last()?;
-            ensure!(states.contains(&state), "the application has {state:?}, but at {time} it had one of {states:?}");
-        }
-        self.working += 1;
+    fn recover(&mut self, words: &str, right: &[ShopState]) -> anyhow::Result<RecoverOutput> {
+        let output = self.attempt(words, right)?;
+        ensure!(
+            output.has_succeeded,
+            "`recover {words}` has failed: {}",
+            output.text.lines().last().unwrap_or_default()
+        );
+        Ok(output)
+    }
+
+    fn judge(&mut self, began: Timestamp, output: &RecoverOutput, right: &[ShopState]) -> anyhow::Result<()> {
+        let state = self.judge_in("shop", output, right)?;
+        self.shop.history.record(began, state);
         Ok(())
     }
 
-    /// Judges a recovery that may have ended in any state. Returns whether the application works.
-    fn expect_working_or_named(&mut self, began: Timestamp, output: &RecoverOutput) -> anyhow::Result<bool> {
-        if output.names_stopped_workload("shop") || output.command_for_fitting_objects("shop")?.is_some() {
-            self.shop.history.record_breakage();
-            self.named += 1;
-            return Ok(false);
-        }
-
-        let states = match output.restored_backup(CLAIM) {
-            Some(time) => self.shop.history.during(time),
-            None => vec![self.shop.history.last()?],
-        };
-        self.expect_working(began, output, &states).context("the output has not named the application")?;
-        Ok(true)
+    fn judge_in(&mut self, namespace: &str, output: &RecoverOutput, right: &[ShopState]) -> anyhow::Result<ShopState> {
+        let state = self.shop.state_in(namespace).context("after exit code 0")?;
+        promise::check(&output.text, namespace, &self.shop.history, &state)?;
+        let is_right =
+            right.iter().any(|it| it.database == state.database) && right.iter().any(|it| it.uploads == state.uploads);
+        ensure!(is_right, "the application has {state:?} instead of {right:?}");
+        self.judged += 1;
+        Ok(state)
     }
 
-    fn undo_upgrade(&mut self, episode: &Episode, backup: &FirstBackup, upgrade: BadUpgrade) -> anyhow::Result<()> {
-        self.shop.upgrade_badly(upgrade.fault)?;
-        if upgrade.is_backed_up {
-            self.server().coracle("backup now -n shop --expire")?;
-        }
-        if upgrade.is_rolled_back {
-            self.shop.roll_back()?;
-        }
-        let spoilt = self.shop.history.is_working().then(|| self.shop.history.last()).transpose()?;
-
-        let undo = if episode.chooses_row {
-            self.recover(&self.command_for_row(episode, backup)?, &backup.states[..1])?
-        } else {
-            self.recover(&self.with_key(episode, &format!("{UNDO} --yes")), &backup.states)?
-        };
-        if !upgrade.is_undo_taken_back {
-            return Ok(());
-        }
-
-        let take_back = undo.take_back_command()?;
-        if let Some(state) = spoilt {
-            self.recover(&take_back, &[state])?;
-        } else {
-            let began = Timestamp::now();
-            let output = RecoverOutput::run(self.server(), &take_back)?;
-            ensure!(!self.expect_working_or_named(began, &output)?, "the undo was not taken back");
-        }
-        self.recover(&self.command_for_row(episode, backup)?, &backup.states[..1]).map(drop)
+    /// The flag that chooses the row of this backup in the application's list.
+    fn version_of(&self, backup: &FirstBackup) -> anyhow::Result<String> {
+        let rows = self.run(&format!("{BY_NAME} --dry-run"))?.rows()?;
+        let row = rows.iter().rfind(|row| row.time <= backup.ended).context("the list hides the backup")?;
+        Ok(format!("--version {}", row.id))
     }
 
-    fn undo_uninstallation(
-        &mut self,
-        episode: &Episode,
-        backup: &FirstBackup,
-        deletes_claim: bool,
-    ) -> anyhow::Result<()> {
-        let (undo, newest) = (self.with_key(episode, &format!("{UNDO} --yes")), self.shop.history.last()?);
-        self.shop.uninstall(deletes_claim)?;
-        if episode.has_key || episode.good_upgrade.is_none() {
-            return self.recover(&undo, &[newest]).map(drop);
+    fn undo_upgrade(&mut self, backup: &FirstBackup, fault: Fault, is_backed_up: bool) -> anyhow::Result<()> {
+        self.shop.upgrade_badly(fault)?;
+        if is_backed_up {
+            self.server().coracle("backup now -n shop")?;
         }
+        self.recover(&format!("{BY_NAME} {}", self.version_of(backup)?), from_ref(&backup.state)).map(drop)
+    }
 
-        // Without the key, only a backup has the objects of an upgrade, and this one may be too young for that.
-        let began = Timestamp::now();
-        let output = RecoverOutput::run(self.server(), &undo)?;
-        if !self.expect_working_or_named(began, &output)? {
-            self.recover(&self.command_for_row(episode, backup)?, &backup.states[..1])?;
-        }
+    /// Nothing is missing, so a script gets the list and an error.
+    fn undo_harmless_upgrade(&mut self) -> anyhow::Result<()> {
+        let before = self.shop.banner()?;
+        self.shop.change_banner()?;
+        self.shop.order()?;
+        let newest = self.shop.history.last();
+        let output = self.attempt(BY_NAME, from_ref(&newest))?;
+        ensure!(!output.has_succeeded, "the command has chosen for the script");
+        output.line_with("helm rollback")?;
+
+        self.shop.roll_back()?;
+        ensure!(self.shop.state_in("shop")? == newest && self.shop.banner()? == before, "the rollback has not helped");
         Ok(())
     }
 
-    fn undo_reinstallation(
-        &mut self,
-        episode: &Episode,
-        backup: &FirstBackup,
-        deletes_claim: bool,
-    ) -> anyhow::Result<()> {
-        self.shop.uninstall(deletes_claim)?;
-        if deletes_claim {
-            // The volume goes after its last backup, which must not seem to have the data of the next installation.
-            self.shop.k.until("get pv -o jsonpath={..claimRef.namespace}", |all| !all.contains("shop"))?;
+    /// The rename comes first, so that no copy sees half of the files.
+    fn remove_database(&self) -> anyhow::Result<()> {
+        let directories = DATABASE_CLAIMS.iter().map(|claim| directory(self.hosts, claim));
+        let mut lost = Vec::new();
+        for directory in directories.collect::<anyhow::Result<Vec<_>>>()? {
+            let outside = directory.parent().context("no parent")?.with_file_name(format!("lost-{}", lost.len()));
+            std::fs::rename(&directory, &outside)?;
+            lost.push(outside);
         }
-        self.shop.install(!deletes_claim)?;
-        if !episode.chooses_row {
-            let began = Timestamp::now();
-            let output = RecoverOutput::attempt(self.server(), &self.with_key(episode, &format!("{UNDO} --yes")))?;
-            if output.has_succeeded {
-                self.expect_working_or_named(began, &output)?;
+        // A pod may still create files there.
+        lost.iter().try_for_each(|directory| eventually(|| Ok(std::fs::remove_dir_all(directory)?)))
+    }
+
+    fn lose_disk_with_standby(&mut self) -> anyhow::Result<()> {
+        let claims = DATABASE_CLAIMS.join(" ");
+        self.server().coracle(&format!("volume standby -n shop {claims} --interval 10s"))?;
+        let banner = self.shop.change_banner()?;
+        self.shop.order()?;
+        let ordered = Timestamp::now();
+        eventually(|| {
+            for claim in DATABASE_CLAIMS {
+                ensure!(time(&row(self.server(), claim)?["standby"]["time"])? > ordered, "{claim} has an older copy");
             }
+            Ok(())
+        })?;
+
+        self.remove_database()?;
+        self.recover(BY_NAME, &[self.shop.history.last()])?;
+        ensure!(self.shop.banner()? == banner, "the harmless upgrade was undone");
+        self.server().coracle(&format!("volume standby -n shop {claims} --off")).map(drop)
+    }
+
+    /// The uploads are on the other node, and keep their later files. An upgrade may have caused a later backup.
+    fn lose_disk(&mut self, episode: &Episode, backup: &FirstBackup) -> anyhow::Result<()> {
+        self.shop.change_banner()?;
+        self.remove_database()?;
+        let uploads = self.shop.history.last().uploads;
+        let mut right = self.shop.history.since(backup.ended);
+        right.iter_mut().for_each(|state| state.uploads.clone_from(&uploads));
+        if !self.attempt(BY_NAME, &right)?.has_succeeded {
+            ensure!(episode.good_upgrade.is_some(), "the recovery has failed, although the objects fit the backup");
+            self.recover(&format!("{BY_NAME} {}", self.version_of(backup)?), from_ref(&backup.state))?;
         }
-        self.recover(&self.command_for_row(episode, backup)?, &backup.states[..1]).map(drop)
+        Ok(())
     }
 
-    fn take_any_row(&mut self, episode: &Episode, number: usize) -> anyhow::Result<()> {
-        let (undo, before) = (self.with_key(episode, UNDO), self.shop.history.last()?);
-        let rows = RecoverOutput::attempt(self.server(), &format!("{undo} --dry-run"))?.rows()?;
-        let row = &rows[number % rows.len()];
-
-        let began = Timestamp::now();
-        let output = RecoverOutput::run(self.server(), &format!("{undo} --version {} --yes", row.id))?;
-        let is_of_row = output.restored_backup(CLAIM) == Some(row.time);
-        ensure!(is_of_row || !row.has_data(), "the data is not that of the row {row:?}");
-        if self.expect_working_or_named(began, &output)? && !is_of_row {
-            return Ok(());
-        }
-        self.recover(&output.take_back_command()?, &[before]).map(drop)
+    fn restore_one_claim(&mut self, backup: &FirstBackup) -> anyhow::Result<()> {
+        self.shop.delete_orders()?;
+        let right = ShopState { database: backup.state.database.clone(), ..self.shop.history.last() };
+        self.recover(&format!("-n shop pvc/data-db-0 {}", self.version_of(backup)?), &[right]).map(drop)
     }
 
-    /// The application names its database with the namespace, and the copy has the password of the original.
-    fn copy(&mut self, episode: &Episode, backup: &FirstBackup, namespace: &str) -> anyhow::Result<()> {
-        let command = if episode.chooses_row {
-            self.command_for_row(episode, backup)?
-        } else {
-            self.with_key(episode, &format!("{UNDO} --yes"))
-        };
-        let output = RecoverOutput::run(self.server(), &format!("{command} --into {namespace}"))?;
-        let time = output.restored_backup(&format!("{namespace}/data-db-0")).context("the copy has got no backup")?;
-        self.shop.expect_in(namespace, &self.shop.history.during(time)).context("the copy")?;
-        self.working += 1;
-
-        self.shop.order_in(namespace)?;
-        self.shop.expect_in("shop", &[self.shop.history.last()?]).context("the original, after a write to its copy")?;
-        self.shop.k.run(&format!("delete namespace {namespace} --wait=false")).map(drop)
+    /// A deleted PVC gets a last backup, so nothing is lost.
+    fn delete_claim(&mut self) -> anyhow::Result<()> {
+        let k = &self.shop.k;
+        let volume = "-n shop get pvc wal-db-0 -o jsonpath={.spec.volumeName}";
+        let old = k.run(volume)?;
+        k.run("-n shop delete pvc wal-db-0 --wait=false")?;
+        k.run("-n shop delete pod db-0")?;
+        k.until(volume, |new| !new.is_empty() && new != old)?;
+        k.until("get pv -o name", |all| !all.contains(&old))?;
+        self.back_up_empty_claims();
+        self.recover("", &[self.shop.history.last()]).map(drop)
     }
 
-    fn lose_directory(&mut self, episode: &Episode, backup: &FirstBackup) -> anyhow::Result<()> {
-        lose_directory(self.server(), "shop", "data-db-0")?;
-        self.shop.history.record_breakage();
-        let began = Timestamp::now();
-        let output = RecoverOutput::run(self.server(), &self.with_key(episode, "coracle recover --yes"))?;
-        self.judge_loss(episode, backup, began, &output)
+    /// A backup of PVCs that began empty must change no plan. The command may also refuse it.
+    fn back_up_empty_claims(&self) {
+        println!("{:?}", self.server().coracle("backup now -n shop"));
     }
 
-    fn lose_machines(&mut self, episode: &Episode, backup: &FirstBackup, number: u8) -> anyhow::Result<()> {
-        self.server().coracle("volume backup -n neighbour data-db-0")?;
+    fn reinstall(&mut self) -> anyhow::Result<()> {
+        let earlier = self.shop.history.last();
+        self.shop.k.run("delete namespace shop")?;
+        self.shop.k.until("get pv -o jsonpath={..claimRef.namespace}", |all| !all.contains("shop"))?;
+        self.shop.install()?;
+        self.shop.order()?;
+        self.back_up_empty_claims();
+        ensure!(self.server().coracle("status --strict").is_err(), "the status overlooks the earlier data");
+
+        // The new PVCs have data by now, so only the user may replace it.
+        self.attempt("", &[self.shop.history.last()])?.line_with(&format!("coracle recover {BY_NAME}"))?;
+        self.recover(BY_NAME, &[earlier]).map(drop)
+    }
+
+    fn uninstall(&mut self) -> anyhow::Result<()> {
+        self.shop.uninstall()?;
+        self.recover(BY_NAME, &[self.shop.history.last()]).map(drop)
+    }
+
+    fn copy(&mut self, backup: &FirstBackup) -> anyhow::Result<()> {
+        let output = self.run(&format!("{BY_NAME} {} --into trial --yes", self.version_of(backup)?))?;
+        ensure!(output.has_succeeded, "the copy has failed");
+        self.judge_in("trial", &output, from_ref(&backup.state)).context("the copy")?;
+
+        self.shop.order_in("trial")?;
+        ensure!(
+            self.shop.state_in("shop")? == self.shop.history.last(),
+            "a write to the copy has changed the original"
+        );
+        self.shop.k.run("delete namespace trial --wait=false").map(drop)
+    }
+
+    fn lose_machines(&mut self, backup: &FirstBackup) -> anyhow::Result<()> {
+        self.server().coracle("backup now -n neighbour")?;
         self.admin.archived_moment(self.server())?;
-        self.hosts[0].switch_off()?;
-        self.shop.history.record_breakage();
+        self.hosts.iter_mut().try_for_each(Host::switch_off)?;
 
-        self.hosts[0] = lean_host(&format!("blank-{number}"), number)?;
+        self.hosts[0] = lean_host("blank", 3)?;
         self.server().write("etc/config.yaml", &format!("{}node-name: server-1\n", self.admin.blank_config("one")))?;
         let began = Timestamp::now();
-        let output = RecoverOutput::run(self.server(), &format!("coracle recover {} --yes", self.admin.key))?;
+        let output =
+            RecoverOutput::run(self.server(), &format!("coracle recover {} --machine-is-off --yes", self.admin.key))?;
         self.shop.connect_to(&self.hosts[0])?;
-        self.neighbour = self.neighbour.follow_to(self.hosts)?;
-        self.judge_loss(episode, backup, began, &output)
-    }
-
-    /// To list the application as not running is not enough here, because objects that fit its data exist.
-    fn judge_loss(
-        &mut self,
-        episode: &Episode,
-        backup: &FirstBackup,
-        began: Timestamp,
-        output: &RecoverOutput,
-    ) -> anyhow::Result<()> {
-        let Some(command) = output.command_for_fitting_objects("shop")? else {
-            return self.expect_working(began, output, &backup.states).context("the output offers no other objects");
-        };
-        ensure!(episode.good_upgrade.is_some(), "the output warns of newer objects, but nothing was upgraded");
-        self.named += 1;
-        self.recover(&command, &backup.states).map(drop)
+        self.neighbour = Neighbour::find(self.hosts)?;
+        self.judge(began, &output, &self.shop.history.since(backup.ended))
     }
 }

@@ -1,19 +1,17 @@
 //! What happens to the application with one seed.
 
 use rand::rngs::StdRng;
-use rand::seq::SliceRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
 /// An episode begins with a backup of the working application, and ends with a working one.
 #[derive(Clone, Copy, Debug)]
 pub struct Episode {
-    /// It comes between the backup and the event, so the backup has older objects.
+    /// It comes between the backup and the mishap, so the backup has older objects.
     pub good_upgrade: Option<GoodUpgrade>,
-    pub event: Event,
+    pub mishap: Mishap,
     /// Whether `coracle recover` gets the recovery key where it does not need one.
     pub has_key: bool,
-    /// Whether the user chooses a row with `--version`.
-    pub chooses_row: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -21,33 +19,28 @@ pub struct GoodUpgrade {
     pub changes_password: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub enum Event {
-    BadUpgrade(BadUpgrade),
-    Uninstallation {
-        deletes_claim: bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mishap {
+    /// `is_backed_up`: a later backup has the damage.
+    BadUpgrade {
+        fault: Fault,
+        is_backed_up: bool,
     },
-    /// An uninstallation, and then an installation with a new password.
-    Reinstallation {
-        deletes_claim: bool,
+    /// It changes only a ConfigMap.
+    HarmlessUpgrade,
+    /// The disk with the database, after a harmless upgrade.
+    LostDisk {
+        has_standby: bool,
     },
-    /// The user goes back to a row of the table, whatever its state.
-    AnyRow {
-        number: usize,
-    },
+    /// Somebody deletes the orders, and then asks for an old version of only one PVC of the database.
+    DeletedOrders,
+    /// The StatefulSet creates it again, empty.
+    DeletedClaim,
+    /// A pipeline installs the release again into its deleted namespace, with a new password.
+    Reinstallation,
+    Uninstallation,
     Copy,
-    LostDirectory,
     LostMachines,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct BadUpgrade {
-    pub fault: Fault,
-    /// Whether a scheduled backup has the damage.
-    pub is_backed_up: bool,
-    /// Whether the user tries `helm rollback` before the undo.
-    pub is_rolled_back: bool,
-    pub is_undo_taken_back: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,53 +58,45 @@ pub enum Fault {
 
 const FAULTS: [Fault; 5] =
     [Fault::DeletesOrders, Fault::BreaksSchema, Fault::HookFails, Fault::ReplacesStatefulSet, Fault::ForgetsPassword];
-const OTHER_EVENTS: u64 = 6;
-const EPISODES: usize = 5;
+const EPISODES: usize = 3;
 
-/// Returns the episodes in any order. Six seeds in a row have each fault and each other event.
+/// Four seeds in a row have each mishap.
 pub fn episodes(seed: u64) -> Vec<Episode> {
     let random = &mut StdRng::seed_from_u64(seed);
-    let mut events = vec![bad_upgrade(seed, random), other_event(seed, random)];
-    while events.len() < EPISODES {
-        let event = if random.random_ratio(2, 5) { bad_upgrade } else { other_event };
-        events.push(event(random.random(), random));
-    }
-    events.shuffle(random);
-    events.into_iter().map(|event| episode(event, random)).collect()
+    let all = [
+        Mishap::LostMachines,
+        Mishap::Uninstallation,
+        bad_upgrade(random),
+        bad_upgrade(random),
+        Mishap::HarmlessUpgrade,
+        Mishap::DeletedClaim,
+        Mishap::LostDisk { has_standby: true },
+        Mishap::DeletedOrders,
+        Mishap::Reinstallation,
+        Mishap::LostDisk { has_standby: false },
+        Mishap::Copy,
+    ];
+    let first = (seed % all.len() as u64) as usize * EPISODES;
+    let mut mishaps = Vec::from_iter(all.into_iter().cycle().skip(first).take(EPISODES));
+    mishaps.shuffle(random);
+    // Only one machine is left afterwards.
+    mishaps.sort_by_key(|mishap| *mishap == Mishap::LostMachines);
+    mishaps.into_iter().map(|mishap| episode(mishap, random)).collect()
 }
 
-fn episode(event: Event, random: &mut StdRng) -> Episode {
-    // A loss is hardest soon after an upgrade.
-    let is_loss = matches!(event, Event::LostDirectory | Event::LostMachines);
-    let is_upgraded = random.random_ratio(if is_loss { 3 } else { 1 }, 4);
-    Episode {
-        good_upgrade: is_upgraded.then(|| GoodUpgrade { changes_password: random.random() }),
-        event,
-        has_key: random.random(),
-        chooses_row: random.random_ratio(1, 3),
-    }
+fn episode(mishap: Mishap, random: &mut StdRng) -> Episode {
+    let is_upgraded = match mishap {
+        // The old data alone would not fit the new version.
+        Mishap::DeletedOrders => false,
+        // A loss is hardest soon after an upgrade.
+        Mishap::LostMachines => random.random_ratio(3, 4),
+        _ => random.random_ratio(1, 4),
+    };
+    // Without the key, only a backup has the objects of an upgrade.
+    let has_key = is_upgraded || random.random();
+    Episode { good_upgrade: is_upgraded.then(|| GoodUpgrade { changes_password: random.random() }), mishap, has_key }
 }
 
-fn bad_upgrade(number: u64, random: &mut StdRng) -> Event {
-    let fault = FAULTS[(number % FAULTS.len() as u64) as usize];
-    // `coracle recover` waits a minute for an application that does not become Ready, so that case is rarer.
-    let stays_ready = matches!(fault, Fault::DeletesOrders | Fault::ReplacesStatefulSet);
-    Event::BadUpgrade(BadUpgrade {
-        fault,
-        is_backed_up: random.random(),
-        // Helm cannot change the immutable field back.
-        is_rolled_back: fault != Fault::ReplacesStatefulSet && random.random_ratio(2, 5),
-        is_undo_taken_back: random.random_ratio(if stays_ready { 3 } else { 1 }, 6),
-    })
-}
-
-fn other_event(number: u64, random: &mut StdRng) -> Event {
-    match number % OTHER_EVENTS {
-        0 => Event::LostDirectory,
-        1 => Event::Uninstallation { deletes_claim: random.random() },
-        2 => Event::Copy,
-        3 => Event::Reinstallation { deletes_claim: random.random() },
-        4 => Event::LostMachines,
-        _ => Event::AnyRow { number: random.random_range(0..1000) },
-    }
+fn bad_upgrade(random: &mut StdRng) -> Mishap {
+    Mishap::BadUpgrade { fault: *FAULTS.choose(random).expect("there are faults"), is_backed_up: random.random() }
 }
