@@ -48,9 +48,11 @@ fn bad_upgrade(manual: &Manual, server: &Host) -> anyhow::Result<()> {
     k.run("-n notes rollout status deployment/notes")?;
     k.run(SPOIL)?;
 
-    for number in 0..2 {
-        manual.follow(server, (PAGE, "Undo a bad upgrade", number), &[])?;
-    }
+    let listed = manual.follow(server, (PAGE, "Undo a bad upgrade", 0), &[])?;
+    // The backups with a note are of the deleted PVC, or have followed a restore or the upgrade.
+    let row = listed.lines().rfind(|line| line.contains("the writes of") && line.trim_end().ends_with('s'));
+    let version = row.and_then(|line| line.split_whitespace().next()).context("no backup is listed")?;
+    manual.follow(server, (PAGE, "Undo a bad upgrade", 1), &[("VERSION_ID", version)])?;
     let variables = k.run("-n notes exec deployment/notes -- env")?;
     ensure!(!variables.contains("FORMAT"), "the upgraded pod still runs");
     notes::until_served(server)
@@ -60,8 +62,8 @@ fn wrong_data(manual: &Manual, server: &Host) -> anyhow::Result<()> {
     const STEP: &str = "Restore the data of a PVC";
     server.kubectl()?.run(SPOIL)?;
     let listed = manual.follow(server, (PAGE, STEP, 0), &[])?;
-    // The backups with a note are from after the bad upgrade, or of the deleted PVC.
-    let backup = listed.lines().rfind(|line| line.contains(" backup ") && line.ends_with('-'));
+    // The other backups are from after the bad upgrade, or of the deleted PVC.
+    let backup = listed.lines().rfind(|line| line.contains(" backup ") && line.contains("stays until deleted"));
     let version = backup.and_then(|line| line.split_whitespace().nth(2)).context("no backup is listed")?;
 
     manual.follow(server, (PAGE, STEP, 1), &[("VERSION_ID", version)])?;
