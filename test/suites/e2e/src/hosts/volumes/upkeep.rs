@@ -67,7 +67,7 @@ pub fn follow_the_schedule() -> anyhow::Result<()> {
         eventually(|| k.run("-n shop exec db-0 -- ls /waiting"))?;
         let all = backups(&app)?;
         ensure!(
-            all.iter().map(|it| text(&it["kind"])).eq(["requested", "scheduled"]),
+            all.iter().map(|it| it["notes"][0] == "stays until deleted").eq([true, false]),
             "the retention has left {all:?}"
         );
 
@@ -89,8 +89,10 @@ struct Repository {
 
 impl Repository {
     fn of(server: &Host, app: &Application<'_>) -> anyhow::Result<Self> {
-        let path = server.path(text(&backups(app)?.first().context("no backup")?["repository"]));
-        Ok(Self { path, password: app.volume(&format!("password {}", app.volume_name()?))? })
+        let row = app.row()?;
+        let [namespace, claim, volume] = ["namespace", "claim", "volume"].map(|field| text(&row[field]));
+        let path = server.path(&format!("{BACKUPS}/{namespace}_{claim}_{volume}"));
+        Ok(Self { path, password: app.volume(&format!("password {volume}"))? })
     }
 
     fn command(&self, line: &str) -> Command {
