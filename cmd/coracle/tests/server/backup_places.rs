@@ -107,7 +107,7 @@ async fn the_plain_directory_of_an_earlier_setup_gets_backups_and_fails_the_stat
 
     server.run("backup now").unwrap();
     assert!(!backup::directory::list(&directory).unwrap().is_empty());
-    assert_says(&server.run("status").unwrap_err(), &format!("`coracle backup setup {}`", directory.display()));
+    assert_says(&server.run("status").unwrap_err(), &format!("{} are not encrypted", directory.display()));
 }
 
 #[tokio::test]

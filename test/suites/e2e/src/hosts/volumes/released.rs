@@ -74,7 +74,9 @@ fn recover_plain_directory(blank: &Host) -> anyhow::Result<()> {
 fn encrypt_directory(server: &Host) -> anyhow::Result<()> {
     const KEY: &str = "--recovery-key=/etc/coracle/recovery.key";
     server.coracle("backup now")?;
-    refused(server, "status", &["are not encrypted", &format!("`coracle backup setup {DIRECTORY}`")])?;
+    refused(server, "status", &["are not encrypted"])?;
+    let status = String::from_utf8(server.command(&server.program).arg("status").output()?.stdout)?;
+    ensure!(status.contains(&format!("`coracle backup setup {DIRECTORY}`")), "the step is missing: {status}");
 
     says(server, &format!("backup setup {DIRECTORY} {KEY}"), &["are encrypted now", "Backups are on"])?;
     server.coracle("backup now")?;
