@@ -51,7 +51,7 @@ spec:
         - {name: DB_HOST, value: "db.{{ .Release.Namespace }}.svc.cluster.local"}
         - {name: NODE, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
         # The short name means the database beside it, and the long one always that of the original.
-        command: [sh, -c, 'httpd -p 5001 -h /etc; for i in $(seq 600); do for db in $DB_HOST db; do echo $NS | nc -w1 $db 5000; done; sleep 1; done']
+        command: [sh, -c, 'httpd -p 5001 -h /etc; for i in $(seq 600); do for db in $DB_HOST db; do echo $NS | nc -w5 $db 5000; done; sleep 1; done']
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -243,7 +243,7 @@ fn release(cluster: &Cluster<'_>) -> anyhow::Result<()> {
     has_writer("trial").context("the copy does not write to its own database")?;
     ensure!(k.run(&writers("shop"))?.trim() == "shop", "the copy has written to the original");
     let visit = |namespace| {
-        let script = "timeout 3 wget -qO- --header Host:shop.example.com http://$NODE/hostname";
+        let script = "timeout 10 wget -qO- --header Host:shop.example.com http://$NODE/hostname";
         k.run(&format!("-n {namespace} exec deployment/web -- sh -c '{script}'"))
     };
     eventually(|| visit("shop"))?;

@@ -48,11 +48,7 @@ struct FirstBackup {
 }
 
 pub fn recoveries() -> anyhow::Result<()> {
-    let random = rand::random::<u32>().into();
-    testkit::seeds(random..=random).try_for_each(|seed| play(&plan::episodes(seed)))
-}
-
-fn play(episodes: &[Episode]) -> anyhow::Result<()> {
+    let episodes = plan::episodes(testkit::seed(rand::random::<u32>().into()));
     explained(lean_hosts(1, 1)?, |hosts| {
         let admin = Administrator::start_cluster(hosts)?;
         let mut shop = Shop::new(&hosts[0])?;
@@ -60,13 +56,12 @@ fn play(episodes: &[Episode]) -> anyhow::Result<()> {
         let neighbour = Neighbour::start(hosts)?;
 
         let mut judge = Judge { hosts, admin, shop, neighbour, has_key: false, judged: 0 };
-        for (number, episode) in (1..).zip(episodes) {
+        for (number, episode) in (1..).zip(&episodes) {
             println!("{number}. {episode:?}");
             step(&format!("{number}. {:?}", episode.mishap), || judge.play(episode))?;
         }
         testkit::summarize(&format!("the application had the promised writes after {} recoveries", judge.judged));
-        // The next seed needs their places on the switch.
-        judge.hosts.iter_mut().try_for_each(Host::switch_off)
+        Ok(())
     })
 }
 

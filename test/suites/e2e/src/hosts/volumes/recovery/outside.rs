@@ -51,8 +51,8 @@ spec:
         - |
           httpd -p 8080 -h /tmp
           while sleep 2; do
-            nc -z -w1 ADDRESS PORT; nc -z -w1 bank 80; timeout 1 nslookup mail.billing.svc.cluster.local
-            nc -z -w1 billing 8080 && echo round >>/tmp/rounds
+            nc -z -w5 ADDRESS PORT; nc -z -w5 bank 80; timeout 5 nslookup mail.billing.svc.cluster.local
+            nc -z -w5 billing 8080 && echo round >>/tmp/rounds
           done
 "#;
 const HELD: &str = "
