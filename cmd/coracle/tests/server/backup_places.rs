@@ -74,7 +74,7 @@ async fn a_directory_opens_only_with_its_recovery_file() {
     assert_says(&server.run("backup setup ./usb").unwrap(), "is on the system disk");
     server.run("backup setup").unwrap();
     server.run("backup now").unwrap();
-    assert_says(&server.run("backup ls usb").unwrap(), "on-demand-");
+    assert_says(&server.run("backup ls usb -d data").unwrap(), "on-demand-");
     server.stop();
     server.run("backup test recovery.key -d blank").unwrap();
 
