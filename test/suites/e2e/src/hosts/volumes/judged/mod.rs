@@ -152,7 +152,11 @@ impl Judge<'_> {
     /// The flag that chooses the row of this backup in the application's list.
     fn version_of(&self, backup: &FirstBackup) -> anyhow::Result<String> {
         let rows = self.run(&format!("{BY_NAME} --dry-run"))?.rows()?;
-        let row = rows.iter().rfind(|row| row.time <= backup.ended).context("the list hides the backup")?;
+        // The backups that an upgrade or a restore has caused have a note.
+        let row = rows
+            .iter()
+            .rfind(|row| row.time <= backup.ended && row.note.is_empty())
+            .context("the list hides the backup")?;
         Ok(format!("--version {}", row.id))
     }
 
