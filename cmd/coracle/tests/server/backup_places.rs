@@ -83,8 +83,11 @@ async fn a_directory_opens_only_with_its_recovery_file() {
     assert_says(&server.run("backup test recovery.key -d blank").unwrap_err(), "is not mounted");
     let names =
         fs::read_dir(server.path("moved")).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let files = Vec::from_iter(names.filter(|name| name.starts_with("on-demand-")).map(|name| format!("moved/{name}")));
-    let export = format!("snapshot export {} -n default", files.join(" "));
+    let mut files =
+        Vec::from_iter(names.filter(|name| name.starts_with("on-demand-")).map(|name| format!("moved/{name}")));
+    // A pattern of the shell finds a snapshot and its description.
+    files.sort();
+    let export = format!("snapshot export {} -n default", files[..2].join(" "));
     for (command, result) in [
         ("backup test moved", "A restore would work"),
         ("backup ls moved", "on-demand-"),
