@@ -9,8 +9,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use volume_api::catalogue::BackupListing;
+use volume_api::record::DataFault;
 use volume_api::volume::{LocalVolume, OPERATION};
 use volume_api::volume_operation::{OperationAction, VolumeOperation};
+use volume_plan::disks::{DataVerdict, settled_verdict};
 use volume_plan::{ClusterFacts, NodeFacts, NodeReport, observe};
 
 use super::backups;
@@ -152,6 +154,7 @@ impl VolumeReader<'_> {
     async fn facts(&self) -> Result<ClusterFacts, RecoveryError> {
         let client = &self.running.client;
         let mut facts = observe::read(client, self.namespace).await?;
+        note_rivals(&mut facts);
         if !self.new_volumes.is_empty() {
             facts.volumes.extend_from_slice(self.new_volumes);
             let nodes =
@@ -191,6 +194,15 @@ impl VolumeReader<'_> {
 
         self.context.observer.follow(client, &mut all).await?;
         Ok(all)
+    }
+}
+
+/// The controller may learn of a volume's second directory only when it plans an operation. The plan must not wait for that.
+fn note_rivals(facts: &mut ClusterFacts) {
+    for index in 0..facts.volumes.len() {
+        if let Some(DataVerdict::Doubled(nodes)) = settled_verdict(facts, &facts.volumes[index]) {
+            facts.volumes[index].record.fault = Some(DataFault::Doubled(nodes));
+        }
     }
 }
 
