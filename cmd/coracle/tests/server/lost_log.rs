@@ -47,7 +47,7 @@ async fn a_log_that_was_cut_short_is_damage() {
     until("the start is refused", async || server.log().contains("0000000000000001.log is damaged")).await;
     drop(server);
 
-    let (is_ok, said) = run(directory, "recover --to=latest --dry-run --kubeconfig=kubeconfig");
+    let (is_ok, said) = run(directory, "recover data/snapshots --to=latest --dry-run --kubeconfig=kubeconfig");
     assert!(is_ok && said.contains("snapshots/on-demand-"), "{said}");
     let (is_ok, said) = run(directory, "server --cluster-reset");
     assert!(is_ok && said.contains("cut short") && said.contains("`coracle recover "), "{said}");

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::running::{CONFIG, Server, coracle, get};
+use crate::running::{CONFIG, Server, get};
 
 /// The ConfigMap with the day since which the use of tokens is recorded.
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
@@ -170,10 +170,11 @@ async fn released_snapshots_are_complete() {
     for release in RELEASES {
         let directory = unpacked(release);
         let data = directory.path().join("new");
-        let restoring =
-            coracle(directory.path(), &["snapshot", "restore", "snapshot"]).arg("--data-dir").arg(&data).output();
-        let restoring = restoring.unwrap();
-        assert!(restoring.status.success(), "{}", String::from_utf8_lossy(&restoring.stderr));
+        // The command would look for the servers of the snapshot, at addresses that are somebody else's here.
+        let snapshot = directory.path().join("snapshot");
+        let archive = backup::restore::open(&snapshot).unwrap();
+        let now = jiff::Timestamp::now().as_second().cast_unsigned();
+        backup::restore::restore((&snapshot, archive), None, &data, now, &mut drop).unwrap();
         assert_same_objects(directory.path(), &data).await;
     }
 }

@@ -21,7 +21,7 @@ pub const NOTES: ReleasedBucket =
     ReleasedBucket { archive: "bucket-5c0cf736.tar.zst", folder: "fixture", namespace: "notes" };
 
 impl ReleasedBucket {
-    /// Serves the bucket, and restores from `source` into `data`. The directory has a configuration for the bucket.
+    /// Serves the bucket, and restores from `source` into `data`, without Nodes. The directory has a configuration for the bucket.
     pub fn restore(&self, source: &str) -> (TempDir, bucket::Server) {
         let directory = unpacked(self.archive);
         let bucket = bucket::Server::start(Ipv4Addr::LOCALHOST.into()).unwrap();
@@ -31,9 +31,13 @@ impl ReleasedBucket {
         let settings = format!("{}snapshot-recipient: {recipient}\n", bucket.settings(self.folder));
         std::fs::write(directory.path().join(CONFIG), settings).unwrap();
 
+        // Otherwise the restore would look for the servers of the story, at addresses that are somebody else's here.
+        let data = directory.path().join("data");
+        backup::rehearsal::mark(&data).unwrap();
         let words = ["snapshot", "restore", source, "--recovery-key=recovery.key", "--data-dir=data"];
         let output = coracle(directory.path(), &words).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        std::fs::remove_file(backup::rehearsal::mark_path(&data)).unwrap();
         (directory, bucket)
     }
 }

@@ -19,11 +19,10 @@ use crate::volume_node::VolumeNode;
 
 const NAMESPACE: &str = "/api/v1/namespaces/notes";
 
-/// Removes the old node and its pods, before any controller can try to reach it.
+/// Removes the pods of the old node, before any controller can try to reach it.
 async fn forget_the_old_machine(directory: &Path) {
     let mut server = Server::start(directory, &directory.join("data"));
     let client = server.client(directory).await;
-    send(&client, "DELETE", "/api/v1/nodes/server-1", &json!({})).await.unwrap();
     send(&client, "DELETE", &format!("{NAMESPACE}/pods"), &json!({ "gracePeriodSeconds": 0 })).await.unwrap();
 }
 
