@@ -19,10 +19,11 @@ use crate::volume_node::VolumeNode;
 
 const NAMESPACE: &str = "/api/v1/namespaces/notes";
 
-/// Removes the pods of the old node, before any controller can try to reach it.
+/// Removes the pods of the old node, before any controller can try to reach it. A restore would wait for their Deployment.
 async fn forget_the_old_machine(directory: &Path) {
     let mut server = Server::start(directory, &directory.join("data"));
     let client = server.client(directory).await;
+    send(&client, "DELETE", "/apis/apps/v1/namespaces/notes/deployments", &json!({})).await.unwrap();
     send(&client, "DELETE", &format!("{NAMESPACE}/pods"), &json!({ "gracePeriodSeconds": 0 })).await.unwrap();
 }
 

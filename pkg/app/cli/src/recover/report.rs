@@ -221,13 +221,17 @@ pub fn print_deletions(deletions: &[Deletion], flags: &str) {
 /// `file` is the recovery file, as a word for the shell.
 pub fn print_clusters(all: &[&BackupTimeline], own: u64, file: &str) {
     let row = |timeline: &&BackupTimeline| {
-        let effect = if timeline.id.0 == own { "keeps this cluster" } else { "replaces this cluster" };
+        let (effect, argument) = if timeline.id.0 == own {
+            ("keeps this cluster", String::new())
+        } else {
+            ("replaces this cluster", format!(" {file}"))
+        };
         let servers = Vec::from_iter(timeline.nodes.iter().map(String::as_str)).join(",");
         [
             servers,
             format(timeline.last_write()),
             effect.to_owned(),
-            format!("coracle recover {file} --version {}", timeline.id),
+            format!("coracle recover{argument} --version {}", timeline.id),
         ]
     };
     print_table(["SERVERS", "LAST WRITE", "EFFECT", "COMMAND"], all.iter().map(row));

@@ -196,8 +196,9 @@ fn release(shop: &Shop<'_>) -> anyhow::Result<()> {
     shop.expect("wiki", "ruined")?;
     shop.k.run("get clusterrole wiki")?;
 
-    let list = ["VERSION", "helm rollback -n helm wiki", "nothing was changed"];
-    refused(shop.server, "recover -n helm release/wiki --yes", &list)?;
+    let list = RecoverOutput::attempt(shop.server, "coracle recover -n helm release/wiki --yes")?;
+    ensure!(!list.has_succeeded && list.rows()?.len() > 1, "a script that picks nothing gets no list and no error");
+    list.line_with("helm rollback -n helm wiki")?;
     shop.expect("wiki", "ruined")?;
     ensure!(shop.recover(&good)?.contains("The recovery is complete.\n"), "it is not complete");
     shop.expect("wiki", "precious")?;
