@@ -44,10 +44,10 @@ impl OtherServers {
                 "Leave the data as it is: the other servers do not answer, or have no leader. Run `coracle status` on one of \
                  them, and follow its remedy. Once they work, run `coracle machine rejoin --server {url}` here. {}", of_lost_quorum()
             ),
-            Self::None => "Run `coracle recover --to latest`, or with a bucket `coracle recover --to latest --recovery-key FILE` \
-                with your recovery file. It takes the newest backup, so later changes of objects are lost; the data of PVCs \
-                stays. If only the end of the log is damaged, `coracle server --cluster-reset` loses less: it \
-                keeps the rest."
+            Self::None => "Run `coracle recover FILE --to latest` with your recovery file. Without one, give the directory of the \
+                backups, such as /var/lib/coracle/snapshots. It takes the newest backup, so later changes of objects are \
+                lost; the data of PVCs stays. If only the end of the log is damaged, `coracle server --cluster-reset` loses \
+                less: it keeps the rest."
                 .to_owned(),
         }
     }
@@ -127,6 +127,6 @@ mod tests {
             assert!(remedy.contains("`coracle machine rejoin --server https://192.0.2.2:6443`"), "{remedy}");
             assert!(!remedy.contains("reset") && !remedy.contains("coracle recover"), "{remedy}");
         }
-        assert_eq!(first_command(&OtherServers::None.remedy()), Some("coracle recover --to latest"));
+        assert_eq!(first_command(&OtherServers::None.remedy()), Some("coracle recover FILE --to latest"));
     }
 }

@@ -28,8 +28,9 @@ const FORMAT_WITH_CHECKSUM: u32 = 2;
 
 /// What to do about the damaged files of a server.
 pub const DAMAGE_REMEDY: &str = "If the cluster has other servers, run `coracle machine rejoin --server \
-    https://OTHER_SERVER:6443` here, which loses nothing. On the only server, `coracle recover --to latest` takes the newest \
-    backup and loses later changes; if just the end of the log is lost, `coracle server --cluster-reset` keeps the rest";
+    https://OTHER_SERVER:6443` here, which loses nothing. On the only server, `coracle recover FILE --to latest` with the \
+    recovery file or the directory of the backups takes the newest backup and loses later changes; if just the end of the log \
+    is lost, `coracle server --cluster-reset` keeps the rest";
 
 /// Why a data directory cannot be used. Every message says what to do.
 #[derive(Debug, thiserror::Error)]

@@ -151,7 +151,7 @@ pub fn recovery_starts_no_second_writer() -> anyhow::Result<()> {
         })?;
         hosts[0].terminate()?;
 
-        let recover = format!("recover --recovery-key={key} --yes");
+        let recover = format!("recover {key} --yes");
         step("the pod of a stopped server stays the only one", || {
             let said = output_of(&hosts[1], &recover, 1)?;
             ensure!(said.contains("server-1 is on") && said.contains("coracle-killall"), "the error lacks a name");

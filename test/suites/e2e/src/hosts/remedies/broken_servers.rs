@@ -34,7 +34,7 @@ pub fn name_themselves() -> anyhow::Result<()> {
 
 fn is_harmless(found: Verdict) -> anyhow::Result<Verdict> {
     let said = format!("{} {}", found.message, found.remedy);
-    ensure!(["cluster-reset", "recover --to", "away"].iter().all(|step| !said.contains(step)), "{found:?}");
+    ensure!(["cluster-reset", "--to latest", "away"].iter().all(|step| !said.contains(step)), "{found:?}");
     Ok(found)
 }
 

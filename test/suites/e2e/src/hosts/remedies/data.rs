@@ -108,7 +108,7 @@ fn damaged_store(hosts: &mut [Host]) -> anyhow::Result<()> {
     damage_store(&mut hosts[0])?;
     let found = only(&hosts[0], "server-1", "ServerFailed", "state.redb is damaged")?;
     let remedy = found.remedy.replace("FILE", "/etc/coracle/recovery.key");
-    agree(&mut hosts[0], &remedy, "coracle recover --to latest --recovery-key")?;
+    agree(&mut hosts[0], &remedy, "coracle recover /etc/coracle/recovery.key --to latest")?;
     until_clean(&hosts[0])?;
     hosts[0].kubectl()?.until("-n shop exec db-0 -- cat /claims/data/db", |data| data.trim() == "later").map(drop)
 }
