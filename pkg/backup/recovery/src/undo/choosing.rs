@@ -48,6 +48,8 @@ impl BackupList {
                 }
             }
             rows.reverse();
+            // Backups can overlap, so the order of their starts is not always that of their data.
+            rows.sort_by_key(|row| row.time);
             Ok(Self { rows, helm_rollbacks: present.iter().flat_map(Application::helm_rollbacks).collect() })
         })
     }

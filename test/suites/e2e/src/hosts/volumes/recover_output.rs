@@ -78,13 +78,14 @@ impl RecoverOutput {
         self.text.contains(&format!("release/{release} returns with the objects that its data was saved with"))
     }
 
-    /// The table of backups, which must have a row. It is in the order of their starts, which their times need not follow.
+    /// The table of backups, which must have a row.
     pub fn rows(&self) -> anyhow::Result<Vec<BackupRow>> {
         let mut table = self.text.lines().skip_while(|line| !line.split_whitespace().eq(HEADER));
         let note_column =
             table.next().and_then(|header| header.find("NOTE")).context("no table of backups is printed")?;
         let rows: Vec<BackupRow> = table.map_while(|line| BackupRow::parse(line, note_column)).collect();
         ensure!(!rows.is_empty(), "the table of backups is empty");
+        ensure!(rows.is_sorted_by_key(|row| row.time), "the table of backups is not in the order of time");
         Ok(rows)
     }
 
