@@ -6,6 +6,7 @@ use std::process::Stdio;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
+use super::recover_output::RecoverOutput;
 use super::{claims, lean_host, lean_hosts, refused};
 use crate::host::{EVICTION, work_dir};
 use crate::hosts::scenarios::explained;
@@ -64,7 +65,7 @@ pub fn named() -> anyhow::Result<()> {
         case("a PVC without a backup fails it", &|| refused(blank, &format!("backup test {file}"), &["shop/share"]));
         case("the plan names the same", &|| says(blank, &format!("{recover} --dry-run"), &NAMED));
         case("an unfinished recovery is not green", &|| interrupt(blank, &recover));
-        case("the recovery names what does not run", &|| says(blank, &recover, &STRANDED));
+        case("the recovery names what does not run", &|| names_stranded(blank, &recover));
         case("the data is back", &|| check_data(blank));
         case("the status keeps the list until the remedy", &|| follow_remedy(blank));
         ensure!(failures.is_empty(), "these cases failed: {failures:?}");
@@ -119,6 +120,12 @@ fn interrupt(blank: &Host, line: &str) -> anyhow::Result<()> {
 
     ensure!(waits, "the recovery has not waited for the old node");
     refused(blank, "status", &["`coracle recover` has not finished"])
+}
+
+fn names_stranded(blank: &Host, recover: &str) -> anyhow::Result<()> {
+    let output = RecoverOutput::attempt(blank, &format!("coracle {recover}"))?;
+    ensure!(!output.has_succeeded, "the recovery has succeeded although a workload does not run");
+    STRANDED.iter().try_for_each(|part| output.line_with(part).map(drop))
 }
 
 fn check_data(server: &Host) -> anyhow::Result<()> {
