@@ -2,6 +2,9 @@
 //!
 //! The node routes what pods send to each other's addresses. All else crosses the bridge, where no policy sees it: packets for
 //! many receivers, and those for link-local addresses. So an isolated pod exchanges only the search for neighbours there.
+//!
+//! With `br_netfilter` on, a packet that was sent to the node crosses the bridge too, if a Service leads it to another pod here.
+//! The policies do see that one, so it passes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -31,6 +34,7 @@ delete table {TABLE}
 table {TABLE} {{
     chain between-pods {{
         type filter hook forward priority filter; policy accept;
+        meta pkttype host accept
         ether type arp accept
         icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
         {to_pods}

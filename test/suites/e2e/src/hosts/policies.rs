@@ -77,6 +77,7 @@ pub fn enforced() -> anyhow::Result<()> {
         for (name, policy, allowed) in RECIPES {
             step(name, || recipe(&k, policy, allowed))?;
         }
+        step("a Service leads to a pod of the same node", || service_of_the_same_node(&hosts[0], &k))?;
         step("policies of the cluster", || cluster_policies(&k))?;
         step("the gateway is a pod of kube-system", || gateway(hosts, &k))?;
         step("egress to DNS alone", || only_dns(&k))?;
@@ -153,6 +154,22 @@ fn recipe(k: &Kubectl, policy: &str, allowed: &[&str]) -> anyhow::Result<()> {
         ensure!(reaching == *allowed, "{reaching:?} reach it, not {allowed:?}");
         Ok(())
     })
+}
+
+/// Docker turns `br_netfilter` on, and these packets then take another way through the kernel.
+fn service_of_the_same_node(server: &Host, k: &Kubectl) -> anyhow::Result<()> {
+    let url = format!("http://{}/hostname", k.run("-n prod get service web -o 'jsonpath={.spec.clusterIP}'")?);
+    for filter in [0, 1] {
+        server.run(&format!("sysctl --ignore net.bridge.bridge-nf-call-iptables={filter}"))?;
+        for (rules, is_allowed) in [("[]", false), ("[{}]", true)] {
+            set_policy(k, "recipe", &format!("{{podSelector: {{}}, ingress: {rules}}}"))?;
+            eventually(|| {
+                ensure!(reaches(k, "dev/client", &url)? == is_allowed, "{rules} do not hold with the filter {filter}");
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
 }
 
 const DEFINITION: &str = "clusternetworkpolicies.policy.networking.k8s.io";
