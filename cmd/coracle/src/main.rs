@@ -9,7 +9,7 @@ use agent::permits;
 use cli::availability::{self, OutagePredicted};
 use cli::{
     check_config, cluster, command_line, dev, image, import, installed_programs, keys, kubeconfig, loops, machine,
-    next_start, output, recover, reset, settings, snapshot, status, store, token, volume,
+    next_start, output, recover, reset, settings, snapshot_command, status, store, token, volume_command,
 };
 use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
@@ -98,8 +98,8 @@ fn run() -> anyhow::Result<()> {
         Command::CheckSettings { role, file } => on_runtime("error", next_start::run_for_file(&role, &file)),
         Command::CheckStart { command } => on_runtime("error", next_start::run(command)),
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
-        Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
-        Command::Volume(arguments) => on_runtime("error", volume::run(arguments)),
+        Command::Snapshot(arguments) => on_runtime("warn", snapshot_command::run(arguments)),
+        Command::Volume(arguments) => on_runtime("error", volume_command::run(arguments)),
         Command::Backup(arguments) => on_runtime("error", cli::backups::run(arguments)),
         Command::Recover(options) => on_runtime("error", recover::run(options)),
         Command::Import(arguments) => on_runtime("error", import::run(arguments)),

@@ -33,11 +33,13 @@ mod sandbox_trial;
 mod saved_settings;
 pub mod settings;
 pub mod shared_settings;
-pub mod snapshot;
+mod snapshot;
+pub mod snapshot_command;
 pub mod status;
 pub mod store;
 pub mod token;
-pub mod volume;
+mod volume;
+pub mod volume_command;
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;

@@ -1,7 +1,7 @@
-//! `coracle snapshot`: over the API if the server runs, otherwise directly in its directory.
+//! The snapshots of a server: over the API if the server runs, otherwise directly in its directory.
 
 pub(crate) mod drill;
-mod lines;
+pub(crate) mod lines;
 pub(crate) mod revocations;
 pub(crate) mod source;
 mod survival;
@@ -16,16 +16,13 @@ use admin_api::snapshots::{
     DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
 };
 use anyhow::{Context as _, anyhow, bail};
-use backup::directory::{self, ListedSnapshot};
+use backup::directory::{self, ListedSnapshot, snapshot_directory};
 use backup::disk::SnapshotDisk;
-use backup::keeper::snapshot_directory;
 use backup::replaced;
 use client::{Client, raw};
 use config::joining::AdminOptions;
-use config::offsite::{BucketOptions, SourceOptions};
-use config::recover::RecoverOptions;
-use config::snapshots::{ListFormat, SnapshotArguments, SnapshotCommand, SnapshotDirectoryOptions};
-use futures::future::LocalBoxFuture;
+use config::offsite::SourceOptions;
+use config::snapshots::{ListFormat, SnapshotDirectoryOptions};
 use futures::{Stream, StreamExt as _};
 use host::identity::node_name;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -34,44 +31,8 @@ use offsite::Bucket;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use self::source::{name_in, open_bucket};
+use self::source::name_in;
 use crate::admin;
-
-pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(async move {
-        let snapshots = ServerSnapshots(arguments.directory);
-        let guarded = |bucket: BucketOptions| bucket.for_data_dir(&snapshots.0.data_dir);
-        match arguments.command {
-            SnapshotCommand::Save { name } => snapshots.save(&name).await,
-            SnapshotCommand::Ls { output, bucket } => snapshots.list(output, open_bucket(&bucket)?).await,
-            SnapshotCommand::Delete { names, bucket } => snapshots.delete(&names, open_bucket(&guarded(bucket))?).await,
-            SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
-                snapshots.prune(&name, snapshot_retention, open_bucket(&guarded(bucket))?).await
-            }
-            SnapshotCommand::Restore { secrets_encryption_key_file, source } => {
-                let options = RecoverOptions { secrets_encryption_key_file, ..RecoverOptions::of(snapshots.0, source) };
-                crate::recover::restore_stopped(options).await
-            }
-            SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
-                let filter = &|key: &[u8]| export::needs_key(namespace.as_deref(), key);
-                let archive =
-                    source::read_and_warn(&snapshots.locate(source), &snapshots.directory(), filter).await?.archive;
-                let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
-                let output = std::io::BufWriter::new(std::io::stdout().lock());
-                for note in export::export(&archive.state, keys, namespace.as_deref(), output)? {
-                    eprintln!("note: {note}");
-                }
-                Ok(())
-            }
-            SnapshotCommand::Drill(options) => drill::run(options, &snapshots).await,
-            SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,
-            SnapshotCommand::Choose { line, bucket } => {
-                lines::choose(&source::require_bucket(&guarded(bucket))?, line).await
-            }
-            SnapshotCommand::Keygen { file } => source::create_key(&file),
-        }
-    })
-}
 
 /// Where the snapshots of this machine's server are.
 pub(crate) struct ServerSnapshots(pub SnapshotDirectoryOptions);
@@ -122,7 +83,7 @@ impl ServerSnapshots {
         Ok(directory)
     }
 
-    async fn save(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn save(&self, name: &str) -> anyhow::Result<()> {
         let request = json!(SaveRequest { name: name.to_owned() });
         let lines = match self.client().await? {
             Some(client) => none_if_unreachable(raw::post_for_lines(&client, SNAPSHOTS_PATH, &request).await)?,
@@ -196,7 +157,7 @@ impl ServerSnapshots {
         Ok((all, outcome))
     }
 
-    async fn list(&self, output: ListFormat, bucket: Option<Bucket>) -> anyhow::Result<()> {
+    pub async fn list(&self, output: ListFormat, bucket: Option<Bucket>) -> anyhow::Result<()> {
         let (all, outcome) = self.all(bucket.as_ref()).await?;
         match output {
             ListFormat::Table => print!("{}", table(&all)),
@@ -221,7 +182,7 @@ impl ServerSnapshots {
         Ok(())
     }
 
-    async fn prune(&self, name: &str, keep: usize, bucket: Option<Bucket>) -> anyhow::Result<()> {
+    pub async fn prune(&self, name: &str, keep: usize, bucket: Option<Bucket>) -> anyhow::Result<()> {
         let request = json!(PruneRequest { name: name.to_owned(), retention: keep });
         let deleted = match self.request("DELETE", SNAPSHOTS_PATH, &request).await? {
             Some(DeletedSnapshots { deleted }) => deleted,

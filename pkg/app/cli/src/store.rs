@@ -6,7 +6,7 @@ use std::path::Path;
 use admin_api::paths::STORE_PATH;
 use admin_api::store::StoreReport;
 use anyhow::bail;
-use backup::keeper::snapshot_directory;
+use backup::directory::snapshot_directory;
 use bytesize::ByteSize;
 use config::joining::AdminOptions;
 use config::store::{StoreCommand, StoreOutputFormat};

@@ -23,14 +23,14 @@ use volume_api::keys;
 use volume_api::timelines::TimelineLabel;
 use volume_relay::{BackupPlace, RelayHost};
 
+use crate::backup_disk;
 use crate::context::ServerContext;
-use crate::problems::backup_disk;
 
 /// Pauses this server's controllers, unless it can make the backups that `home` has.
 pub async fn leave_controllers_to(context: &ServerContext, home: &str) {
     let options = context.current_options();
     let directory =
-        backup::keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref());
+        backup::directory::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref());
     let has_place = match options.offsite.bucket.etcd_s3 {
         true => backup_disk::other_server(&options, &context.node_name).is_none(),
         false => BackupPlace::new(None, directory).is_directory_of(home).await,

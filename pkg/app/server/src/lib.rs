@@ -12,6 +12,7 @@ mod api_server;
 mod authentication;
 mod backup_address;
 mod backup_audit;
+mod backup_disk;
 mod backup_home;
 mod backup_leader;
 mod backups;

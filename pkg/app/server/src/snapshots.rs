@@ -22,8 +22,8 @@ use storage::Storage;
 use volume_relay::BackupPlace;
 
 use crate::backup_audit;
+use crate::backup_disk;
 use crate::context::ServerContext;
-use crate::problems::backup_disk;
 
 const NO_QUORUM: &str = "this server reaches no quorum, so the snapshot may lack the newest changes";
 /// How often a client that waits for a snapshot gets its progress.
@@ -35,7 +35,10 @@ fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
         storage,
         pki: context.pki.clone(),
         data_dir: options.common.data_dir.clone(),
-        directory: keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
+        directory: backup::directory::snapshot_directory(
+            &options.common.data_dir,
+            options.snapshots.snapshot_dir.as_deref(),
+        ),
         disk: backup_disk::chosen_disk(options),
         node: context.node_name.clone(),
         settings: options.shared_settings(),

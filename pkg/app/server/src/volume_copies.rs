@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
-use backup::keeper::snapshot_directory;
+use backup::directory::snapshot_directory;
 use client::Client;
 use config::ServerOptions;
 use controller::{BackupSchedule, VolumeCopySettings};

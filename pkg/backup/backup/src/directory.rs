@@ -5,20 +5,27 @@
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{BufReader, BufWriter, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use component_base::{durable, files};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::age;
 use crate::archive::{self, ArchiveError, SnapshotContents, SnapshotHeader};
 use crate::error::Error;
 use crate::saving::SaveHandle;
-use crate::{age, replaced};
 
 /// The suffix of a snapshot that is being written. A crash may leave one.
 const PARTIAL: &str = ".partial";
 const NAME_MAX: usize = 200;
+/// The beginning of the names of replaced stores.
+pub(crate) const REPLACED: &str = "replaced";
+
+/// The directory for snapshots. It is outside of the server's own directory, which a restore or a new join moves aside.
+pub fn snapshot_directory(data_dir: &Path, configured: Option<&Path>) -> PathBuf {
+    configured.map_or_else(|| data_dir.join("snapshots"), Path::to_owned)
+}
 
 /// A snapshot in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +43,7 @@ pub struct ListedSnapshot {
 impl ListedSnapshot {
     /// Whether it is one of [`crate::replaced`].
     pub fn is_replaced(&self) -> bool {
-        let time = self.name.strip_prefix(replaced::NAME).and_then(|rest| rest.strip_prefix('-'));
+        let time = self.name.strip_prefix(REPLACED).and_then(|rest| rest.strip_prefix('-'));
         time.is_some_and(|time| time.parse::<u64>().is_ok())
     }
 

@@ -17,7 +17,7 @@ use storage::{IntegrityReport, Storage};
 use tokio::sync::watch;
 
 use crate::archive::{Files, SnapshotContents, SnapshotHeader};
-use crate::directory::{self, ListedSnapshot};
+use crate::directory::{self, ListedSnapshot, snapshot_directory};
 use crate::disk::SnapshotDisk;
 use crate::error::Error;
 use crate::health::BackupHealth;
@@ -48,11 +48,6 @@ static SAVED_AT: LazyLock<Gauge> = LazyLock::new(|| {
         Gauge::default(),
     )
 });
-
-/// The directory for snapshots. It is outside of the server's own directory, which a restore or a new join moves aside.
-pub fn snapshot_directory(data_dir: &Path, configured: Option<&Path>) -> PathBuf {
-    configured.map_or_else(|| data_dir.join("snapshots"), Path::to_owned)
-}
 
 /// Deletes the snapshot `name`, which is in the server's `directory` or is that of a replaced store.
 pub fn delete(data_dir: &Path, directory: &Path, name: &str) -> Result<(), Error> {

@@ -10,8 +10,10 @@ use component_base::durable::{self, sync};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::replaced::KEPT;
 use crate::{Error, mounted};
+
+/// The extension of a directory that stays for good, because a snapshot cannot have all of it.
+pub(crate) const KEPT: &str = "kept";
 
 /// Moves `new` to `current`. If `current` exists, it moves to `current-old-<now>`, which is returned. After a power failure,
 /// `current` is either the old or the new directory.

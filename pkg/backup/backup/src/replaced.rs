@@ -14,19 +14,14 @@ use component_base::{durable, files};
 use raft::offline::{self, OfflineStore, StoreOwner};
 
 use crate::archive::{Archive, SnapshotContents, SnapshotHeader};
-use crate::directory::{self, ListedSnapshot};
-use crate::keeper::snapshot_directory;
-use crate::restore::{SETTINGS, TOKEN, read_or_salvage};
-use crate::server_files::{is_empty_directory, is_own};
+use crate::directory::{self, ListedSnapshot, snapshot_directory};
+use crate::place::KEPT;
+use crate::server_files::{SETTINGS, TOKEN, is_empty_directory, is_own, read_or_salvage};
 use crate::{Error, SaveHandle, StoreTimeline};
 
-/// The beginning of the snapshots' names.
-pub(crate) const NAME: &str = "replaced";
 /// A file in the data directory with the IDs of the last store that a restore or a join has replaced. By them, a fleet tells
 /// which of two restores came later.
 pub const LAST_IDS: &str = "last-replaced";
-/// The extension of a directory that stays for good, because a snapshot cannot have all of it.
-pub(crate) const KEPT: &str = "kept";
 /// The name of a directory while it is deleted, so that a crash leaves nothing that looks like a damaged store.
 const REMOVED: &str = "db.removed";
 
@@ -160,7 +155,12 @@ fn try_save(data_dir: &Path, aside: &Path) -> Result<ReplacedStore, Error> {
     let others = unsaved_files(aside)?;
 
     let snapshots = snapshot_directory(data_dir, None);
-    let saved = directory::save(&snapshots, NAME, &SnapshotContents { header, files, state }, &SaveHandle::default())?;
+    let saved = directory::save(
+        &snapshots,
+        directory::REPLACED,
+        &SnapshotContents { header, files, state },
+        &SaveHandle::default(),
+    )?;
     let snapshot = snapshots.join(saved.name);
     if let Some(damage) = damage {
         return keep(aside, damaged(&damage), Some(snapshot));

@@ -21,13 +21,11 @@ use crate::error::Error;
 use crate::place::{move_aside, take_place};
 use crate::presence::Presence;
 use crate::replaced::{self, ReplacedStore};
+use crate::server_files::read_or_salvage;
+pub use crate::server_files::{SETTINGS, TOKEN};
 use crate::timeline::{self, ReplacedCluster, StoreTimeline, TimelineStart};
 use crate::{mounted, rehearsal, revision};
 
-/// The file with the server token, in a snapshot and in a server's directory.
-pub const TOKEN: &str = "token";
-/// The file in a server's directory with the settings of the snapshot, until the first start.
-pub const SETTINGS: &str = "settings.json";
 /// The directory in a restored server's directory with the settings, keys and IDs of the replaced one, until the first start.
 pub const BEFORE_RESTORE: &str = "before-restore";
 /// This file exists after a reset, until the server starts normally.
@@ -220,15 +218,6 @@ pub fn refuse_others(others: &[PeerMember]) -> Result<Vec<&PeerMember>, Error> {
 /// The store of a stopped server as a reset takes it. If its log has lost its end, this has the rest, and the damage.
 pub fn read_for_reset(data_dir: &Path) -> Result<(offline::OfflineStore, Option<String>), Error> {
     read_or_salvage(&data_dir.join("server/db"))
-}
-
-pub(crate) fn read_or_salvage(db: &Path) -> Result<(offline::OfflineStore, Option<String>), Error> {
-    match offline::read(db) {
-        Err(raft::OpenError::Corrupt { path, detail }) => {
-            Ok((offline::salvage(db)?, Some(format!("{}: {detail}", path.display()))))
-        }
-        read => Ok((read?, None)),
-    }
 }
 
 /// The ID of the cluster whose store is in a data directory. Its server may run.

@@ -5,6 +5,14 @@ use std::fs;
 use std::path::Path;
 
 use component_base::durable;
+use raft::offline;
+
+use crate::Error;
+
+/// The file with the server token, in a snapshot and in a server's directory.
+pub const TOKEN: &str = "token";
+/// The file in a server's directory with the settings of the snapshot, until the first start.
+pub const SETTINGS: &str = "settings.json";
 
 const OWN: &[&str] = &[
     "before-restore",
@@ -33,6 +41,16 @@ pub(crate) fn is_of_user(path: &Path) -> bool {
 /// Whether Coracle writes a file of this name into a server's directory.
 pub(crate) fn is_own(name: &str) -> bool {
     OWN.contains(&name) || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || durable::is_temporary(name)
+}
+
+/// Reads a store. It also returns the damage, if only a part could be read.
+pub(crate) fn read_or_salvage(db: &Path) -> Result<(offline::OfflineStore, Option<String>), Error> {
+    match offline::read(db) {
+        Err(raft::OpenError::Corrupt { path, detail }) => {
+            Ok((offline::salvage(db)?, Some(format!("{}: {detail}", path.display()))))
+        }
+        read => Ok((read?, None)),
+    }
 }
 
 /// Every server creates an empty directory for manifests.

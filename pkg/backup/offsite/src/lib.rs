@@ -24,6 +24,7 @@ pub mod check;
 mod checksum;
 mod collector;
 mod disk;
+mod disk_address;
 mod error;
 pub mod history;
 mod keys;
@@ -49,7 +50,7 @@ mod volumes;
 
 pub use address::BucketAddress;
 pub use bucket::Bucket;
-pub use disk::DiskAddress;
+pub use disk_address::DiskAddress;
 pub use error::Error;
 pub use keys::{AgeRecipient, RecoveryKey};
 pub use moved::MoveNote;

@@ -106,7 +106,13 @@ pub fn set_sysctls(options: &NodeNetworkOptions) -> Result<(), Error> {
 
 /// The ranges are closed before the machine begins to forward packets.
 fn set_up_network(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), Error> {
-    perimeter::apply(options)?;
+    perimeter::apply(
+        &options.bridge,
+        &options.cluster_cidr,
+        options.service_cidr.as_ref(),
+        &options.entrances,
+        options.confinement.as_ref(),
+    )?;
     let bridge = set_up_bridge(options, pool)?;
     perimeter::divert_unmarked(&options.pod_cidrs, bridge.index)
 }

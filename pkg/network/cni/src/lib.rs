@@ -14,7 +14,6 @@ mod between_pods;
 mod bridge;
 pub mod bridge_filter;
 pub mod config;
-mod confinement;
 mod error;
 pub mod firewall;
 mod flows;
@@ -40,13 +39,13 @@ use std::io::Read as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-pub use confinement::Confinement;
 pub use error::Error;
 pub use host::{
     CONFLIST, NodeNetworkOptions, configure, configure_for_trial, has_other_plugins, repair_bridge, restore_files,
     set_sysctls,
 };
 pub use install::{PLUGIN, replace_loopback_link};
+pub use perimeter::confinement::Confinement;
 pub use ruleset::watched_rules;
 pub use sysctl::{put_back_route_localnet, undo_list};
 

@@ -7,6 +7,8 @@
 //! The reload of a firewall removes all tables, also while Coracle is stopped. So only marked packets have a route to this
 //! node's pods: without the tables, neither strangers nor the peers that a network policy refuses are forwarded to them.
 
+pub(crate) mod confinement;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Once;
 
@@ -15,7 +17,8 @@ use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use netlink::rule::Diversion;
 
-use crate::{Error, NodeNetworkOptions, nft};
+use self::confinement::Confinement;
+use crate::{Error, nft};
 
 /// Who reaches pods and Services through this node, besides its own pods and programs.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -31,11 +34,16 @@ pub fn table(family: Family) -> String {
 }
 
 /// Recreates the tables.
-pub(crate) fn apply(options: &NodeNetworkOptions) -> Result<(), Error> {
-    let NodeNetworkOptions { bridge, cluster_cidr, service_cidr, entrances, confinement, .. } = options;
+pub(crate) fn apply(
+    bridge: &str,
+    cluster_cidr: &PerFamily<IpNet>,
+    service_cidr: Option<&PerFamily<IpNet>>,
+    entrances: &Entrances,
+    confinement: Option<&Confinement>,
+) -> Result<(), Error> {
     let of_family = |cluster: &IpNet| {
-        let services = service_cidr.as_ref().and_then(|ranges| ranges.get(cluster.family()));
-        let confining = confinement.as_ref().map_or_default(|confinement| confinement.script(bridge, *cluster));
+        let services = service_cidr.and_then(|ranges| ranges.get(cluster.family()));
+        let confining = confinement.map_or_default(|confinement| confinement.script(bridge, *cluster));
         script(bridge, *cluster, services.copied(), entrances) + &confining
     };
     nft::apply(&cluster_cidr.iter().map(of_family).collect::<String>())

@@ -47,7 +47,7 @@ impl PlainDirectory {
                 return Ok(None);
             }
             ensure!(
-                directory != resolved(&backup::keeper::snapshot_directory(&server.data_dir, None))?,
+                directory != resolved(&backup::directory::snapshot_directory(&server.data_dir, None))?,
                 "the server keeps its own snapshots in {shown}, without encryption; give a directory on another disk"
             );
             ensure!(

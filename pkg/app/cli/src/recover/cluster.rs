@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_api::servers::ServerList;
 use anyhow::{Context as _, bail, ensure};
-use backup::keeper::snapshot_directory;
+use backup::directory::snapshot_directory;
 use backup::restore::{self, cluster_in};
 use backup::timeline::ReplacedCluster;
 use backup::{Archive, rehearsal};

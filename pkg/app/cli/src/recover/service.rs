@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use backup::directory::snapshot_directory;
 use backup::disk::SnapshotDisk;
-use backup::keeper::snapshot_directory;
 use backup::{mounted, rehearsal};
 use config::invocation::ServiceInvocation;
 use config::recover::RecoverOptions;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use backup::keeper::snapshot_directory;
+use backup::directory::snapshot_directory;
 use bytesize::ByteSize;
 use client::{Api, Client, ObjectKey, raw};
 use config::offsite::read_recovery_key;

@@ -5,31 +5,18 @@ use std::time::Duration;
 
 use admin_api::problem::{Problem, area};
 use backup::disk::{self, SnapshotDisk};
-use backup::keeper::snapshot_directory;
 use component_base::programs::shell_word;
 use component_base::task::spawn_blocking;
 use config::ServerOptions;
 use config::plain_directory::{self, SETUP_DROP_IN};
 use tokio::time::timeout;
 
+use crate::backup_disk::chosen_disk;
 use crate::context::ServerContext;
 
 /// Less than another server waits for the answer.
 const LIMIT: Duration = Duration::from_secs(4);
 const NOT_MOUNTED: &str = "BackupDiskNotMounted";
-
-/// The server's `snapshot-dir`. `None` for the usual one, which is part of the data directory, and for a rehearsal, which
-/// only reads.
-pub fn chosen_disk(options: &ServerOptions) -> Option<SnapshotDisk> {
-    let data_dir = &options.common.data_dir;
-    let directory = options.snapshots.snapshot_dir.as_deref().filter(|_| !options.is_rehearsal)?;
-    (directory != snapshot_directory(data_dir, None)).then(|| SnapshotDisk::new(directory, data_dir))
-}
-
-/// The server that has the disk of the cluster's backups, unless that is `own`.
-pub fn other_server(options: &ServerOptions, own: &str) -> Option<String> {
-    options.offsite.bucket.disk()?.other_server(own).map(str::to_owned)
-}
 
 /// The problem of a disk whose server is none of these. Nobody makes backups then.
 pub fn abandoned<'a>(options: &ServerOptions, mut servers: impl Iterator<Item = &'a str>) -> Option<Problem> {

@@ -1,7 +1,7 @@
 //! The problems that only the servers can find. Each server looks when it is asked, so nothing runs in between.
 
 mod api_services;
-pub mod backup_disk;
+mod backup_disk;
 mod findings;
 mod ingress_certificates;
 mod ingresses;

@@ -49,7 +49,7 @@ pub async fn check(
     }
 
     if keys.iter().any(|key| RULES.has(key, |rules| rules.is_of_bucket))
-        && crate::problems::backup_disk::other_server(options, &context.node_name).is_none()
+        && crate::backup_disk::other_server(options, &context.node_name).is_none()
         && let Some(bucket) = options.offsite.bucket.open()?
     {
         let survey = tokio::time::timeout(BUCKET_LIMIT, bucket.clone().impatient().survey()).await;

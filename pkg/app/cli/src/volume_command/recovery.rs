@@ -6,8 +6,8 @@ use config::volumes::RestoreOptions;
 use volume_api::volume_operation::{OperationAction, OperationSpec};
 use volume_plan::{observe, versions};
 
-use super::cluster::{VolumeCluster, explain};
-use super::requests;
+use crate::volume::cluster::{VolumeCluster, explain};
+use crate::volume::requests;
 
 pub async fn run(cluster: &VolumeCluster, options: RecoverOptions, spec: OperationSpec) -> anyhow::Result<()> {
     crate::recover::run_operations(options, requests::operations_for(cluster, &spec).await?).await
