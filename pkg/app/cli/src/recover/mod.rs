@@ -23,9 +23,9 @@ use self::request::RecoveryRequest;
 
 pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
-        let request = RecoveryRequest::open(options)?;
+        let mut request = RecoveryRequest::open(options)?;
+        let running = request.connect_with_backups().await;
         let options = &request.options;
-        let running = request.connect().await;
         if running.as_ref().is_err_and(is_permission_denied) {
             bail!("permission denied: run this command as root, for example with sudo");
         }
@@ -49,8 +49,9 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
 
 /// Takes operations that another command has put together through the same plan, checks and ending.
 pub(crate) async fn run_operations(options: RecoverOptions, wanted: Vec<VolumeOperation>) -> anyhow::Result<()> {
-    let request = RecoveryRequest::open(options)?;
-    running::operations(&request, &request.connect().await?, &wanted).await
+    let mut request = RecoveryRequest::open(options)?;
+    let running = request.connect_with_backups().await?;
+    running::operations(&request, &running, &wanted).await
 }
 
 /// Rolls back the running operations of one PVC, as `--version current` does for a namespace.

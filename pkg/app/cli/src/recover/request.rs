@@ -1,13 +1,14 @@
 //! The flags of a recovery, with the bucket, the key and the cluster that they name.
 
 use std::io::IsTerminal as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use admin_api::paths::{SERVERS_PATH, SNAPSHOTS_PATH};
 use admin_api::servers::ServerList;
 use admin_api::snapshots::SnapshotList;
 use anyhow::{Context as _, bail, ensure};
+use backup::disk::SnapshotDisk;
 use backup::replay::MissingHistory;
 use backup::{Archive, KeyFilter, replaced};
 use backup_coverage::unfinished::CURRENT;
@@ -247,6 +248,24 @@ impl RecoveryRequest {
     }
 
     pub async fn connect(&self) -> anyhow::Result<RunningCluster> {
+        Ok(self.reach().await?.0)
+    }
+
+    /// Also takes the backups from where this machine's server keeps them, unless the user has named a place. No file says
+    /// that if the server has it as a flag.
+    pub async fn connect_with_backups(&mut self) -> anyhow::Result<RunningCluster> {
+        let (running, directory) = self.reach().await?;
+        if running.is_local && self.options.places.snapshot_dir.is_none() && self.options.source.file.is_none() {
+            if self.context.bucket.is_none() {
+                SnapshotDisk::new(&directory, self.data_dir()).check()?;
+            }
+            self.context.snapshots = directory;
+        }
+        Ok(running)
+    }
+
+    /// The cluster, and the directory of snapshots of the server that answers.
+    async fn reach(&self) -> anyhow::Result<(RunningCluster, PathBuf)> {
         let servers = self.servers().await?;
         let client = admin::connect(&self.admin()).await?;
         in_time(async { raw::get(&client, "/readyz").await.ok().context("the server is not ready") }).await?;
@@ -254,7 +273,8 @@ impl RecoveryRequest {
         let snapshots: SnapshotList = in_time(admin::get(&self.admin(), SNAPSHOTS_PATH)).await?;
         let api = ClusterApi::connect(&self.options.places.kubeconfig).await?;
         let is_local = !service::is_blank(self.data_dir());
-        Ok(RunningCluster { client, api, id: snapshots.cluster.unwrap_or_default(), servers, is_local })
+        let id = snapshots.cluster.unwrap_or_default();
+        Ok((RunningCluster { client, api, id, servers, is_local }, snapshots.directory))
     }
 
     /// Asks about the printed plan. Returns false for a dry run, and fails unless the answer is yes.
