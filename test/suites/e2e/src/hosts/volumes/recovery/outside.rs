@@ -51,8 +51,8 @@ spec:
         - |
           httpd -p 8080 -h /tmp
           while sleep 2; do
-            nc -z -w5 ADDRESS PORT; nc -z -w5 bank 80; timeout 5 nslookup mail.billing.svc.cluster.local
-            nc -z -w5 billing 8080 && echo round >>/tmp/rounds
+            nc -w5 ADDRESS PORT -e true; nc -w5 bank 80 -e true; timeout 5 nslookup mail.billing.svc.cluster.local
+            nc -w5 billing 8080 -e true && echo round >>/tmp/rounds
           done
 "#;
 const HELD: &str = "
@@ -62,7 +62,7 @@ metadata: {name: on-host, namespace: billing}
 spec:
   hostNetwork: true
   restartPolicy: Never
-  containers: [{name: main, image: coracle.invalid/busybox:test, command: [nc, -z, -w5, ADDRESS, 'PORT']}]
+  containers: [{name: main, image: coracle.invalid/busybox:test, command: [nc, -w5, ADDRESS, 'PORT', -e, 'true']}]
 ---
 apiVersion: v1
 kind: Pod
