@@ -101,7 +101,7 @@ impl Shop {
         let began = Timestamp::now();
         let commands = r#"-c "select pg_switch_wal()" -c "delete from orders" -c checkpoint"#;
         self.k.run(&format!(
-            "-n shop exec db-0 -- sh -c '/usr/lib/postgresql/*/bin/psql -h /tmp -U admin -d postgres {commands}'"
+            "-n shop exec db-0 -- sh -c '/usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -U admin -d postgres {commands}'"
         ))?;
         self.expect_database(began, self.history.last().database.version, Vec::new())
     }
