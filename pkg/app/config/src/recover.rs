@@ -26,9 +26,10 @@ Examples:
   List the versions of a PVC's data, and take one:
     coracle recover -n shop pvc/data
     coracle recover -n shop pvc/data --version ID
-  Take the objects of the whole cluster back to a snapshot from `coracle backup ls`. That also lists the store that a
-  restore or a join has replaced:
+  Take the objects of the whole cluster back to a snapshot from `coracle backup ls`:
     coracle recover SNAPSHOT
+  Undo such a restore, or a join. `coracle backup ls` has the state before it:
+    coracle recover replaced-TIME
   A disk with PVCs is lost, and its node runs:
     coracle recover
   A node is lost and switched off. Start its pods from their standby copies or backups:
