@@ -20,7 +20,7 @@ const FULL: [&str; 5] = ["nospaceleft", "quotaexceeded", "storagefull", "insuffi
 #[derive(Clone)]
 pub enum BackupPlace {
     /// The place of `coracle backup setup`, in S3 or on a disk. The recovery key opens it.
-    Bucket(VolumeFolder),
+    Bucket(Box<VolumeFolder>),
     /// Without a setup, the backups lie beside a server's own snapshots, and only those open them.
     Directory(PathBuf),
 }
@@ -68,7 +68,7 @@ impl BackupPlace {
 
     /// The bucket if there is one, and otherwise a directory among the snapshots.
     pub fn new(bucket: Option<VolumeFolder>, snapshots: PathBuf) -> Self {
-        bucket.map_or_else(|| Self::Directory(snapshots.join("volumes")), Self::Bucket)
+        bucket.map(Box::new).map_or_else(|| Self::Directory(snapshots.join("volumes")), Self::Bucket)
     }
 
     pub fn location(&self, repository: &str) -> String {

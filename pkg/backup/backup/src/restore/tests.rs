@@ -146,11 +146,13 @@ fn every_replaced_store_is_a_snapshot_until_the_user_deletes_it() {
     assert_eq!(replaced::list(&data).unwrap().len(), 2);
 }
 
+type Damage<'a> = &'a dyn Fn(&Path);
+
 #[test]
 fn a_directory_stays_if_a_snapshot_would_lack_a_part_of_it() {
     let site = Site::new();
     let data = site.data("data");
-    let damages: [(&dyn Fn(&Path), &str); 3] = [
+    let damages: [(Damage<'_>, &str); 3] = [
         (&|server| remove_tree(&server.join("db")).unwrap(), "it has no store"),
         (&|server| fs::remove_file(server.join(TOKEN)).unwrap(), "keys of its cluster are missing"),
         (&|server| damage_store(&server.join("db")), "its store is damaged"),
