@@ -67,7 +67,7 @@ impl CheckedState {
     }
 }
 
-/// The first half of [`restore`], for a server that the user stops and starts. It works without the bucket.
+/// The first half of [`restore()`], for a server that the user stops and starts. It works without the bucket.
 pub async fn restore_stopped(request: &RecoveryRequest) -> anyhow::Result<()> {
     let data_dir = request.data_dir();
     restore::check_stopped(data_dir)?;
