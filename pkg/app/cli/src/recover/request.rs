@@ -251,8 +251,8 @@ impl RecoveryRequest {
         Ok(self.reach().await?.0)
     }
 
-    /// Also takes the backups from where this machine's server keeps them, unless the user has named a place. No file says
-    /// that if the server has it as a flag.
+    /// Connects, and reads the backups from the directory of this machine's server, unless the user has named another place.
+    /// It asks the server, because a `--snapshot-dir` on the server's command line is in no configuration file.
     pub async fn connect_with_backups(&mut self) -> anyhow::Result<RunningCluster> {
         let (running, directory) = self.reach().await?;
         if running.is_local && self.options.places.snapshot_dir.is_none() && self.options.source.file.is_none() {
