@@ -34,6 +34,8 @@ pub struct RunningCluster {
     pub api: ClusterApi,
     pub id: u64,
     pub servers: ServerList,
+    /// The directory of snapshots of the server that answers.
+    pub snapshots: PathBuf,
     /// The server that answers is on this machine.
     pub is_local: bool,
 }

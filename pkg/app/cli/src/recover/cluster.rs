@@ -294,10 +294,14 @@ async fn missing_settings(
 }
 
 /// Goes on after an interruption.
-pub async fn resume(request: &RecoveryRequest, journal: RecoveryJournal) -> anyhow::Result<()> {
+pub async fn resume(
+    request: &RecoveryRequest,
+    running: Option<RunningCluster>,
+    journal: RecoveryJournal,
+) -> anyhow::Result<()> {
     println!("An earlier run has restored the store.");
     if journal.old_nodes.is_none()
-        && let Ok(running) = request.connect().await
+        && let Some(running) = running
     {
         let plan = plan_missing(request, &running, &journal.id).await?;
         ask_and_fill(request, &running, &plan).await?;

@@ -2,10 +2,10 @@
 
 use anyhow::Context as _;
 use jiff::Timestamp;
-use recovery::MissingData;
 use recovery::facts::volumes;
 use recovery::plan::data::{DataRequest, id_at, local_claims};
 use recovery::plan::unattended::keep_allowed;
+use recovery::{MissingData, RunningCluster};
 use volume_plan::observe;
 
 use super::request::RecoveryRequest;
@@ -18,8 +18,7 @@ pub const PVCS_WAIT: &str = "wait for their machines, and lose nothing if those 
 
 /// Only a person at a terminal can accept a loss that the class of a PVC does not. A server counts as lost only if the start
 /// has deleted its Node, which it does not if the machine answers.
-pub async fn recover_claims(request: &RecoveryRequest, lost: &[String]) -> anyhow::Result<()> {
-    let running = request.connect().await?;
+pub async fn recover_claims(request: &RecoveryRequest, running: RunningCluster, lost: &[String]) -> anyhow::Result<()> {
     let mut facts = observe::read(&running.client, None).await?;
     let mut claims = local_claims(&facts, None);
     claims.retain(|claim| {

@@ -23,8 +23,7 @@ use self::request::RecoveryRequest;
 
 pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
-        let mut request = RecoveryRequest::open(options)?;
-        let running = request.connect_with_backups().await;
+        let (request, running) = RecoveryRequest::open(options).await?;
         let options = &request.options;
         if running.as_ref().is_err_and(is_permission_denied) {
             bail!("permission denied: run this command as root, for example with sudo");
@@ -49,15 +48,14 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
 
 /// Takes operations that another command has put together through the same plan, checks and ending.
 pub(crate) async fn run_operations(options: RecoverOptions, wanted: Vec<VolumeOperation>) -> anyhow::Result<()> {
-    let mut request = RecoveryRequest::open(options)?;
-    let running = request.connect_with_backups().await?;
-    running::operations(&request, &running, &wanted).await
+    let (request, running) = RecoveryRequest::open(options).await?;
+    running::operations(&request, &running?, &wanted).await
 }
 
 /// Rolls back the running operations of one PVC, as `--version current` does for a namespace.
 pub(crate) async fn cancel_operations(options: RecoverOptions, claim: &ObjectKey) -> anyhow::Result<()> {
-    let request = RecoveryRequest::open(options)?;
-    let running = request.connect().await?;
+    let (request, running) = RecoveryRequest::open(options).await?;
+    let running = running?;
     let plan = GiveUp::of(&request.context, &running, &claim.namespace).await?.for_claim(&claim.name);
     ensure!(plan.has_work(), "no move, restore or promotion of {claim} is under way");
     Ok(plan.run(&request.context, &running).await?)
@@ -65,12 +63,13 @@ pub(crate) async fn cancel_operations(options: RecoverOptions, claim: &ObjectKey
 
 /// Replaces the store of a stopped server after the checks of a recovery, and leaves the rest to the user.
 pub(crate) async fn restore_stopped(options: RecoverOptions) -> anyhow::Result<()> {
-    cluster::restore_stopped(&RecoveryRequest::of(options, Vec::new())?).await
+    cluster::restore_stopped(&RecoveryRequest::of(options, Vec::new(), None)?).await
 }
 
 /// Gives the PVCs of the `lost` servers their data, after a reset.
 pub(crate) async fn recover_lost_servers(options: RecoverOptions, lost: &[String]) -> anyhow::Result<()> {
-    lost_servers::recover_claims(&RecoveryRequest::of(options, Vec::new())?, lost).await
+    let (request, running) = RecoveryRequest::open(options).await?;
+    lost_servers::recover_claims(&request, running?, lost).await
 }
 
 /// The store is replaced only if the argument names its successor.
@@ -84,7 +83,7 @@ async fn in_cluster(request: &RecoveryRequest, running: anyhow::Result<RunningCl
         );
     }
     if let Some(journal) = RecoveryJournal::unfinished(request.data_dir(), &request.goal())? {
-        return cluster::resume(request, journal).await;
+        return cluster::resume(request, running.ok(), journal).await;
     }
 
     let names_a_state = request.time().is_some() || options.source.file.is_some() || options.source.line.is_some();

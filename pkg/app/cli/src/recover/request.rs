@@ -1,14 +1,13 @@
 //! The flags of a recovery, with the bucket, the key and the cluster that they name.
 
 use std::io::IsTerminal as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use admin_api::paths::{SERVERS_PATH, SNAPSHOTS_PATH};
 use admin_api::servers::ServerList;
 use admin_api::snapshots::SnapshotList;
 use anyhow::{Context as _, bail, ensure};
-use backup::disk::SnapshotDisk;
 use backup::replay::MissingHistory;
 use backup::{Archive, KeyFilter, replaced};
 use backup_coverage::unfinished::CURRENT;
@@ -108,17 +107,23 @@ fn check_flags_of_applications(options: &RecoverOptions, names: &[ObjectName]) -
 }
 
 impl RecoveryRequest {
-    pub fn open(mut options: RecoverOptions) -> anyhow::Result<Self> {
+    /// Also returns the running cluster, or the reason why it is out of reach. Some recoveries need none.
+    pub async fn open(mut options: RecoverOptions) -> anyhow::Result<(Self, anyhow::Result<RunningCluster>)> {
         let applications = take_applications(&mut options)
             .unwrap_or_else(|why| clap::Error::raw(ErrorKind::ArgumentConflict, format!("{why}\n")).exit());
-        Self::of(options, applications)
+        let running = connect(&options).await;
+        Ok((Self::of(options, applications, running.as_ref().ok())?, running))
     }
 
-    pub fn of(mut options: RecoverOptions, applications: Vec<ObjectName>) -> anyhow::Result<Self> {
+    pub fn of(
+        mut options: RecoverOptions,
+        applications: Vec<ObjectName>,
+        running: Option<&RunningCluster>,
+    ) -> anyhow::Result<Self> {
         options.source.bucket.is_read_only = true;
         options.places.data_dir = std::path::absolute(&options.places.data_dir).context("--data-dir")?;
         let context = RecoveryContext {
-            snapshots: service::snapshot_directory_of(&options)?,
+            snapshots: service::snapshot_directory_of(&options, running)?,
             bucket: open_bucket(&options.source.bucket)?,
             key: options.source.recovery_key.as_deref().map(read_recovery_key).transpose()?,
             timeline: options.source.line,
@@ -238,43 +243,9 @@ impl RecoveryRequest {
         }
     }
 
-    fn admin(&self) -> AdminOptions {
-        AdminOptions { config: None, kubeconfig: self.options.places.kubeconfig.clone() }
-    }
-
     /// A server answers this without a quorum too.
     pub async fn servers(&self) -> anyhow::Result<ServerList> {
-        in_time(admin::get(&self.admin(), SERVERS_PATH)).await
-    }
-
-    pub async fn connect(&self) -> anyhow::Result<RunningCluster> {
-        Ok(self.reach().await?.0)
-    }
-
-    /// Connects, and reads the backups from the directory of this machine's server, unless the user has named another place.
-    /// It asks the server, because a `--snapshot-dir` on the server's command line is in no configuration file.
-    pub async fn connect_with_backups(&mut self) -> anyhow::Result<RunningCluster> {
-        let (running, directory) = self.reach().await?;
-        if running.is_local && self.options.places.snapshot_dir.is_none() && self.options.source.file.is_none() {
-            if self.context.bucket.is_none() {
-                SnapshotDisk::new(&directory, self.data_dir()).check()?;
-            }
-            self.context.snapshots = directory;
-        }
-        Ok(running)
-    }
-
-    /// The cluster, and the directory of snapshots of the server that answers.
-    async fn reach(&self) -> anyhow::Result<(RunningCluster, PathBuf)> {
-        let servers = self.servers().await?;
-        let client = admin::connect(&self.admin()).await?;
-        in_time(async { raw::get(&client, "/readyz").await.ok().context("the server is not ready") }).await?;
-
-        let snapshots: SnapshotList = in_time(admin::get(&self.admin(), SNAPSHOTS_PATH)).await?;
-        let api = ClusterApi::connect(&self.options.places.kubeconfig).await?;
-        let is_local = !service::is_blank(self.data_dir());
-        let id = snapshots.cluster.unwrap_or_default();
-        Ok((RunningCluster { client, api, id, servers, is_local }, snapshots.directory))
+        in_time(admin::get(&access(&self.options), SERVERS_PATH)).await
     }
 
     /// Asks about the printed plan. Returns false for a dry run, and fails unless the answer is yes.
@@ -296,6 +267,22 @@ pub fn key_advice(command: &str) -> String {
     format!(
         "The bucket's history needs the recovery file of `coracle backup setup`:\n  {command} --recovery-key recovery.key"
     )
+}
+
+fn access(options: &RecoverOptions) -> AdminOptions {
+    AdminOptions { config: None, kubeconfig: options.places.kubeconfig.clone() }
+}
+
+pub async fn connect(options: &RecoverOptions) -> anyhow::Result<RunningCluster> {
+    let access = access(options);
+    let servers = in_time(admin::get(&access, SERVERS_PATH)).await?;
+    let client = admin::connect(&access).await?;
+    in_time(async { raw::get(&client, "/readyz").await.ok().context("the server is not ready") }).await?;
+
+    let SnapshotList { cluster, directory, .. } = in_time(admin::get(&access, SNAPSHOTS_PATH)).await?;
+    let api = ClusterApi::connect(&access.kubeconfig).await?;
+    let is_local = !service::is_blank(&options.places.data_dir);
+    Ok(RunningCluster { client, api, id: cluster.unwrap_or_default(), servers, snapshots: directory, is_local })
 }
 
 async fn in_time<T>(request: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {

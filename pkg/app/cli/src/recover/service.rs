@@ -12,7 +12,7 @@ use config::{files, unit};
 use recovery::RunningCluster;
 use recovery::effects::machines::OwnServer;
 
-use super::request::RecoveryRequest;
+use super::request::{RecoveryRequest, connect};
 use crate::local_service::LocalService;
 
 const UNIT: &str = "coracle.service";
@@ -35,13 +35,15 @@ pub fn is_spare(data_dir: &Path) -> anyhow::Result<bool> {
 }
 
 /// The directory with the snapshots, and without a bucket also with the backups of volumes.
-pub fn snapshot_directory_of(options: &RecoverOptions) -> anyhow::Result<PathBuf> {
+pub fn snapshot_directory_of(options: &RecoverOptions, running: Option<&RunningCluster>) -> anyhow::Result<PathBuf> {
     let data_dir = &options.places.data_dir;
     let file = options.source.file.as_deref().filter(|file| file.exists());
     // A blank machine has no backups of volumes but those beside the snapshot.
     let beside = file.and_then(Path::parent).filter(|parent| is_blank(data_dir) && parent.join("volumes").is_dir());
     let beside = beside.map(|parent| Path::new(".").join(parent));
-    let chosen = options.places.snapshot_dir.clone().or(beside);
+    // A `--snapshot-dir` on the server's command line is in no configuration file.
+    let of_server = running.filter(|running| running.is_local).map(|running| running.snapshots.clone());
+    let chosen = options.places.snapshot_dir.clone().or(beside).or(of_server);
     let directory = std::path::absolute(snapshot_directory(data_dir, chosen.as_deref())).context("--snapshot-dir")?;
 
     // The plan would take the missing backups for none at all.
@@ -116,10 +118,10 @@ impl LocalService {
 
     /// Returns when the server is ready. Only on a machine that `was_blank` can it have had no flags that are unknown here.
     pub async fn start(&self, request: &RecoveryRequest, was_blank: bool) -> anyhow::Result<RunningCluster> {
-        if let Ok(running) = request.connect().await {
+        if let Ok(running) = connect(&request.options).await {
             return Ok(running);
         }
 
-        self.start_until(was_blank, async || request.connect().await).await
+        self.start_until(was_blank, async || connect(&request.options).await).await
     }
 }
