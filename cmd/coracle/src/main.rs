@@ -61,7 +61,7 @@ fn main() -> ExitCode {
 fn run() -> anyhow::Result<()> {
     command_line::completion::answer_shell();
 
-    let ExpandedCommandLine { arguments, notes } = config_file::expand(envtest::setup::arguments())?;
+    let ExpandedCommandLine { arguments, notes, names_a_store } = config_file::expand(envtest::setup::arguments())?;
     let command = command_line::parse(&arguments, VERSION).command;
     if !matches!(command, Command::Server(_) | Command::Agent(_)) {
         for note in &notes {
@@ -101,7 +101,7 @@ fn run() -> anyhow::Result<()> {
         Command::Snapshot(arguments) => on_runtime("warn", snapshot_command::run(arguments)),
         Command::Volume(arguments) => on_runtime("error", volume_command::run(arguments)),
         Command::Backup(arguments) => on_runtime("error", cli::backups::run(arguments)),
-        Command::Recover(options) => on_runtime("error", recover::run(options)),
+        Command::Recover(options) => on_runtime("error", recover::run(options, names_a_store)),
         Command::Import(arguments) => on_runtime("error", import::run(arguments)),
         Command::VolumeWorker => Ok(volume_copy::worker::main()?),
         Command::Store(arguments) => on_runtime("warn", store::run(arguments.command)),

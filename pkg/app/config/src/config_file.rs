@@ -44,6 +44,8 @@ pub struct ExpandedCommandLine {
     pub arguments: Vec<OsString>,
     /// Lines for the log, about settings that have no meaning here. A command prints them as warnings.
     pub notes: Vec<String>,
+    /// The argument of `recover` was a recovery file, a directory or a snapshot. Without one, no store is replaced.
+    pub names_a_store: bool,
 }
 
 /// Inserts the keys of the configuration file as flags, right after the command, and translates the settings of k3s.
@@ -59,7 +61,7 @@ pub fn expand(arguments: Vec<OsString>) -> anyhow::Result<ExpandedCommandLine> {
         });
     }
     let mut expanded = with_settings(&cli, arguments)?;
-    crate::user_kubeconfig::insert(named(&cli, &expanded.arguments), &mut expanded.arguments);
+    crate::user_kubeconfig::insert(named(&cli, &expanded.arguments), &mut expanded.arguments, expanded.names_a_store);
     Ok(ExpandedCommandLine { arguments: plain_switches(&cli, expanded.arguments), ..expanded })
 }
 
@@ -96,7 +98,7 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
     let is_of_cluster =
         first == "settings" && at == 2 || ["kubeconfig", "remove", "replace"].contains(&command.get_name());
     if !runs && first != "server" && !is_of_cluster && !ADMIN_COMMANDS.contains(&first.as_str()) {
-        return Ok(ExpandedCommandLine { arguments, notes: Vec::new() });
+        return Ok(ExpandedCommandLine { arguments, notes: Vec::new(), names_a_store: false });
     }
     // The files may hold a token. Users with a kubeconfig of their own need no access to them.
     let may_be_closed = !runs && !explicit;
@@ -111,9 +113,9 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
     }
 
     let mut warning = None;
+    let mut names_a_store = false;
     if recovery_flags::takes_file(command) {
         recovery_flags::drop_descriptions(&mut arguments);
-        let mut names_a_store = false;
         for index in at + 1..arguments.len() {
             let before = arguments[index - 1].to_string_lossy();
             if !before.starts_with('-') || !takes_next(command, &before) {
@@ -122,12 +124,12 @@ fn with_settings(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<
                 recovery_flags::mark_if_file(&mut arguments[index]);
             }
         }
-        arguments.extend(names_a_store.then(|| recovery_flags::NAMES_A_STORE.into()));
         warning = recovery_flags::add(command, &arguments, &mut settings)?;
     }
 
     let (mut expanded, problems) = insert(cli, arguments, &settings, runs);
     expanded.notes.extend(warning);
+    expanded.names_a_store = names_a_store;
     if problems.all.is_empty() { Ok(expanded) } else { Err(problems.into()) }
 }
 
@@ -164,7 +166,7 @@ fn insert(
     }
     let (inserted, problems) = flags.arguments();
     arguments.extend(inserted.into_iter().map(OsString::from).chain(rest));
-    (ExpandedCommandLine { arguments, notes: flags.notes() }, problems)
+    (ExpandedCommandLine { arguments, notes: flags.notes(), names_a_store: false }, problems)
 }
 
 /// Removes the settings of k3s from a command line.

@@ -76,9 +76,6 @@ pub struct RecoverOptions {
     /// Restore the intact files of a PVC's damaged backup
     #[arg(long, conflicts_with = "into")]
     pub salvage: bool,
-    /// The argument is a recovery file, a directory or a snapshot. [`crate::recovery_flags`] adds it
-    #[arg(long, hide = true)]
-    pub names_a_store: bool,
     /// Do not ask
     #[arg(long, short = 'y')]
     pub yes: bool,
@@ -120,7 +117,6 @@ impl RecoverOptions {
             new_claim: None,
             node: None,
             salvage: false,
-            names_a_store: false,
             yes: true,
             dry_run: false,
             rehearsal: false,

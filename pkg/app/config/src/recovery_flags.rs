@@ -20,9 +20,6 @@ pub(crate) fn takes_file(command: &Command) -> bool {
     ["recovery_key", "etcd_s3"].iter().all(|id| command.get_arguments().any(|flag| flag.get_id() == id))
 }
 
-/// The hidden flag by which `recover` knows that its argument was a whole cluster. Without it, no store is replaced.
-pub(crate) const NAMES_A_STORE: &str = "--names-a-store";
-
 /// Whether an argument of `recover` is a path or the name of a snapshot, and no `KIND/NAME`.
 pub(crate) fn names_a_store(command: &Command, word: &OsString) -> bool {
     let text = word.to_string_lossy();

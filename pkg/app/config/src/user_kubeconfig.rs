@@ -10,8 +10,8 @@ const SERVER_VARIABLE: &str = "CORACLE_KUBECONFIG_OUTPUT";
 const SIGNS_OF_SERVER: [&str; 2] = ["/etc/coracle/coracle.yaml", "/var/lib/coracle/server/db"];
 
 /// `arguments` have the keys of the configuration file already, and `command` is at the position `at` in them.
-pub(crate) fn insert((at, command): (usize, &Command), arguments: &mut Vec<OsString>) {
-    if wants_one(command, arguments)
+pub(crate) fn insert((at, command): (usize, &Command), arguments: &mut Vec<OsString>, names_a_store: bool) {
+    if wants_one(command, arguments, names_a_store)
         && !has_server()
         && let Some(files) = std::env::var_os("KUBECONFIG").filter(|files| !files.is_empty()).or_else(default_file)
     {
@@ -34,7 +34,7 @@ pub fn default_file() -> Option<OsString> {
     (name.starts_with("coracle-") && server.starts_with("https://127.")).then(|| file.into())
 }
 
-fn wants_one(command: &Command, arguments: &[OsString]) -> bool {
+fn wants_one(command: &Command, arguments: &[OsString], names_a_store: bool) -> bool {
     let has = |flag: &str| arguments.iter().any(|argument| argument.to_string_lossy().starts_with(flag));
     let has_flag = command.get_arguments().any(|flag| {
         flag.get_long() == Some("kubeconfig") && flag.get_env().is_some_and(|name| name == SERVER_VARIABLE)
@@ -42,7 +42,7 @@ fn wants_one(command: &Command, arguments: &[OsString]) -> bool {
 
     // A recovery of the cluster starts a server, which writes the file. Before an import, the variable names the old cluster.
     let is_for_local_server = match command.get_name() {
-        "recover" => has(crate::recovery_flags::NAMES_A_STORE) && !has("-n") && !has("--namespace"),
+        "recover" => names_a_store && !has("-n") && !has("--namespace"),
         name => name == "import",
     };
     has_flag && !has("--kubeconfig") && !is_for_local_server
@@ -59,11 +59,11 @@ mod tests {
         let cli = crate::Cli::command();
         let wants = |line: &str| {
             let arguments: Vec<OsString> = line.split(' ').map(Into::into).collect();
-            wants_one(cli.find_subcommand(&arguments[0]).expect("a command"), &arguments)
+            wants_one(cli.find_subcommand(&arguments[0]).expect("a command"), &arguments, line.ends_with(".key"))
         };
         assert_eq!(["status", "volume ls", "snapshot ls", "recover -n shop", "recover"].map(wants), [true; 5]);
         assert_eq!(
-            ["status --kubeconfig=a", "server", "recover --names-a-store", "import", "scheduler"].map(wants),
+            ["status --kubeconfig=a", "server", "recover recovery.key", "import", "scheduler"].map(wants),
             [false; 5]
         );
     }

@@ -21,7 +21,8 @@ use volume_api::volume_operation::VolumeOperation;
 pub(crate) use self::lost_servers::PVCS_WAIT;
 use self::request::RecoveryRequest;
 
-pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+/// `names_a_store` is that of [`config::config_file::ExpandedCommandLine`].
+pub fn run(options: RecoverOptions, names_a_store: bool) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let (request, running) = RecoveryRequest::open(options).await?;
         let options = &request.options;
@@ -42,7 +43,7 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
         if request.gives_up() {
             return give_up::of_cluster(&request);
         }
-        in_cluster(&request, running).await
+        in_cluster(&request, running, names_a_store).await
     })
 }
 
@@ -73,7 +74,11 @@ pub(crate) async fn recover_lost_servers(options: RecoverOptions, lost: &[String
 }
 
 /// The store is replaced only if the argument names its successor.
-async fn in_cluster(request: &RecoveryRequest, running: anyhow::Result<RunningCluster>) -> anyhow::Result<()> {
+async fn in_cluster(
+    request: &RecoveryRequest,
+    running: anyhow::Result<RunningCluster>,
+    names_a_store: bool,
+) -> anyhow::Result<()> {
     let options = &request.options;
     if options.rehearsal {
         ensure!(
@@ -91,7 +96,7 @@ async fn in_cluster(request: &RecoveryRequest, running: anyhow::Result<RunningCl
     match running {
         Ok(running) if !names_a_state => running::fill(request, &running).await,
         Ok(running) if request.chooses(running.id) => running::keep(request, &running).await,
-        Ok(_) if !options.names_a_store && options.source.file.is_none() => bail!(
+        Ok(_) if !names_a_store && options.source.file.is_none() => bail!(
             "this would take all objects of the cluster back. For that, give the recovery file or the directory of the \
              backups as the argument: `{}`. For one namespace, give -n",
             request.whole_cluster_command()
@@ -105,7 +110,7 @@ async fn in_cluster(request: &RecoveryRequest, running: anyhow::Result<RunningCl
             "{error:#}. Start the server, or replace its data with the newest backup: `{} --to latest`",
             request.whole_cluster_command()
         ),
-        Err(error) if !options.names_a_store && options.source.file.is_none() => bail!(
+        Err(error) if !names_a_store && options.source.file.is_none() => bail!(
             "{error:#}. To restore a whole cluster on this machine, give the recovery file or the directory of the \
              backups as the argument: `{}`",
             request.whole_cluster_command()
