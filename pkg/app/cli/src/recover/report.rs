@@ -216,6 +216,7 @@ pub fn print_deletions(deletions: &[Deletion], flags: &str) {
         let more = deletions.len() - ROWS_MAX;
         println!("{more} more are not shown. `coracle recover -n NAME --dry-run` looks at one namespace.");
     }
+    println!("What is deleted returns only if you run its command.");
 }
 
 /// `file` is the recovery file, as a word for the shell.

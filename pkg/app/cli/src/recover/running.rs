@@ -103,8 +103,13 @@ async fn undo_request(
 
 async fn plan(request: &RecoveryRequest, running: &RunningCluster, wanted: &UndoRequest) -> anyhow::Result<Undo> {
     Undo::plan(&request.context, running, wanted).await.map_err(|error| {
-        let needs_key = error.lacks_history() && request.context.lacks_key();
-        if needs_key { anyhow!("{error}. {}", key_advice(&wanted.command())) } else { error.into() }
+        if !error.lacks_history() || !request.context.lacks_key() {
+            return error.into();
+        }
+        // Without -n, the namespace is the likeliest mistake, so the advice must not repeat it.
+        let namespace = request.options.namespace.as_deref().unwrap_or("NAMESPACE");
+        let command = wanted.command().replacen(&format!("-n {}", wanted.namespace()), &format!("-n {namespace}"), 1);
+        anyhow!("{error}. {}", key_advice(&command))
     })
 }
 
@@ -206,7 +211,7 @@ pub async fn ask_and_fill(
     plan: &MissingData,
 ) -> anyhow::Result<Option<Vec<RunningWorkload>>> {
     if !plan.has_work() && plan.data.refusals.is_empty() {
-        println!("No claim lacks its data.");
+        println!("Nothing was changed, because each PVC that exists has its data.");
         return Ok(None);
     }
     report::print_missing(plan, request.time());

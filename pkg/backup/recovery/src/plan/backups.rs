@@ -121,16 +121,25 @@ impl Backup<'_> {
     }
 
     /// `saved` are its objects, with the application among them.
-    pub fn row(&self, saved: Option<(&SavedObjects, &Application)>, all: &[BackupEntry]) -> BackupRow {
+    pub fn row(
+        &self,
+        saved: Option<(&SavedObjects, &Application)>,
+        present: Option<&Application>,
+        all: &[BackupEntry],
+    ) -> BackupRow {
         let is_own = |entry: &&&BackupEntry| saved.is_some_and(|(_, it)| it.own.contains(&claim_of(entry)));
         let own = self.entries.iter().filter(is_own).min_by_key(|entry| entry.time).unwrap_or(&self.entries[0]);
         let lacking = saved.map(|(_, application)| self.lacks(application, all)).unwrap_or_default();
+        // Without Helm's revision, only the objects tell a backup before a change from one after it.
+        let plain = saved.map(|(_, application)| application).filter(|it| it.revisions().is_empty());
+        let changed = listed(plain.zip(present).into_iter().flat_map(|(then, now)| then.changed_in(now)));
         let notes = [
             self.entries.iter().any(|entry| entry.is_damaged).then(|| "damaged".to_owned()),
             (!lacking.is_empty()).then(|| format!("lacks {}", listed(&lacking))),
             saved.map_or(Some("has no objects"), |(objects, it)| defect(objects, it)).map(str::to_owned),
             own.description.is_last.then(|| "after the deletion".to_owned()),
             own.description.occasion.map(BackupOccasion::describe).map(str::to_owned),
+            (!changed.is_empty()).then(|| format!("sets back {changed}")),
         ];
         BackupRow {
             id: self.id().to_owned(),

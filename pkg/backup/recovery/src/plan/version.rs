@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::application::Application;
 use super::helm;
-use super::objects::{ObjectName, ObjectSet, RELEASE, has_same_pods};
+use super::objects::{ObjectName, ObjectSet, RELEASE, has_same_pods, substance};
 
 pub fn images_of(workload: &Value) -> BTreeSet<&str> {
     workload_needs::pod_spec(workload)
@@ -65,6 +65,16 @@ impl Application {
     /// Helm's revisions, such as `3`. It is empty without a release.
     pub fn revisions(&self) -> String {
         Vec::from_iter(self.records().map(|(_, record)| helm::revision(record).to_string())).join(",")
+    }
+
+    /// Its own objects that are not as `present` has them.
+    pub fn changed_in<'a>(&'a self, present: &'a Self) -> impl Iterator<Item = &'a ObjectName> {
+        self.own.iter().filter(|name| name.can_be_set_back()).filter(|name| {
+            let both = self.objects.saved(name).zip(present.objects.saved(name));
+            both.is_some_and(|(then, now)| {
+                !then.is_same_write(now) && substance(&then.whole()) != substance(&now.whole())
+            })
+        })
     }
 
     pub fn images(&self) -> Vec<&str> {

@@ -42,8 +42,10 @@ impl BackupList {
             let mut rows = Vec::new();
             for backup in planner.backups_of(present.as_ref()).iter().rev().take(ROWS_MAX) {
                 match planner.find_in(backup, present.as_ref()).await? {
-                    Some(found) => rows.push(backup.row(Some((&found.saved, &found.application)), entries)),
-                    None if backup.files(None).is_empty() => rows.push(backup.row(None, entries)),
+                    Some(found) => {
+                        rows.push(backup.row(Some((&found.saved, &found.application)), present.as_ref(), entries))
+                    }
+                    None if backup.files(None).is_empty() => rows.push(backup.row(None, None, entries)),
                     None => {}
                 }
             }

@@ -76,11 +76,27 @@ fn a_row_shows_the_revision_the_oldest_data_and_what_is_lacking() {
     let shop = Shop::with_password();
     let entries = [entry("1", "wiki", 1, 130), entry("1", "data-orders-0", 2, 100), entry("2", "wiki", 3, 200)];
     let (saved, application) = (SavedObjects::default(), shop.saved("release/wiki"));
-    let rows = backups::all(&entries).into_iter().map(|backup| backup.row(Some((&saved, &application)), &entries));
+    let rows =
+        backups::all(&entries).into_iter().map(|backup| backup.row(Some((&saved, &application)), None, &entries));
     assert_eq!(
         Vec::from_iter(rows.map(|row| format!("{} {} {} {}", row.id, row.time.as_second(), row.revisions, row.note))),
         ["1 100 1 ", "2 200 1 lacks pvc/data-orders-0"]
     );
+}
+
+#[test]
+fn a_row_without_helm_names_the_objects_that_have_changed_since() {
+    let mut shop = Shop::with_password();
+    let entries = [entry("1", "wiki", 1, 130)];
+    let note = |shop: &Shop| {
+        let present = Application::find(&shop.live, &name("deployment/client"));
+        let saved = (&SavedObjects::default(), &shop.saved("deployment/client"));
+        backups::all(&entries)[0].row(Some(saved), present.as_ref(), &entries).note
+    };
+    shop.patch("deployment/client", &json!({"spec": {"replicas": 3}}));
+    assert_eq!(note(&shop), "");
+    shop.upgrade("deployment/client");
+    assert_eq!(note(&shop), "sets back deployment/client");
 }
 
 #[test]

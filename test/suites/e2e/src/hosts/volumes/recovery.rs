@@ -308,7 +308,7 @@ impl Administrator {
         ensure!(blank.kubectl()?.run("get nodes -o name")?.lines().count() == 1, "a lost Node is left");
 
         inside(blank, "cache", "echo later >/data/db")?;
-        ensure!(self.recover(blank, "--yes")?.contains("No claim lacks its data"), "a repetition has work");
+        ensure!(self.recover(blank, "--yes")?.contains("each PVC that exists has its data"), "a repetition has work");
         check_data(blank, "later")?;
         blank.coracle("volume backup -A").map(drop)
     }
