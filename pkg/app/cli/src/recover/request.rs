@@ -279,7 +279,7 @@ pub async fn connect(options: &RecoverOptions) -> anyhow::Result<RunningCluster>
     let client = admin::connect(&access).await?;
     in_time(async { raw::get(&client, "/readyz").await.ok().context("the server is not ready") }).await?;
 
-    let SnapshotList { cluster, directory, .. } = in_time(admin::get(&access, SNAPSHOTS_PATH)).await?;
+    let SnapshotList { cluster, directory, .. }: SnapshotList = in_time(admin::get(&access, SNAPSHOTS_PATH)).await?;
     let api = ClusterApi::connect(&access.kubeconfig).await?;
     let is_local = !service::is_blank(&options.places.data_dir);
     Ok(RunningCluster { client, api, id: cluster.unwrap_or_default(), servers, snapshots: directory, is_local })
