@@ -49,8 +49,7 @@ fn bad_upgrade(manual: &Manual, server: &Host) -> anyhow::Result<()> {
     k.run(SPOIL)?;
 
     let listed = manual.follow(server, (PAGE, "Undo a bad upgrade", 0), &[])?;
-    // The backups with a note are of the deleted PVC, or have followed a restore or the upgrade.
-    let row = listed.lines().rfind(|line| line.contains("the writes of") && line.trim_end().ends_with('s'));
+    let row = listed.lines().rfind(|line| line.contains("sets back deployment/notes"));
     let version = row.and_then(|line| line.split_whitespace().next()).context("no backup is listed")?;
     manual.follow(server, (PAGE, "Undo a bad upgrade", 1), &[("VERSION_ID", version)])?;
     let variables = k.run("-n notes exec deployment/notes -- env")?;
