@@ -1,12 +1,16 @@
 //! The end of `coracle server --cluster-reset`: the plan of `coracle recover` for the PVCs of the servers that are off.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context as _;
 use jiff::Timestamp;
 use recovery::facts::volumes;
 use recovery::plan::data::{DataRequest, id_at, local_claims};
 use recovery::plan::unattended::keep_allowed;
-use recovery::{MissingData, RunningCluster};
-use volume_plan::observe;
+use recovery::{MissingData, RecoveryError, RunningCluster};
+use volume_api::files::FileError;
+use volume_api::volume_operation::{OperationAction, OperationSpec, VolumeOperation};
+use volume_plan::{ClusterFacts, observe};
 
 use super::request::RecoveryRequest;
 use super::{report, running};
@@ -29,7 +33,14 @@ pub async fn recover_claims(request: &RecoveryRequest, running: RunningCluster, 
     }
 
     let wanted = DataRequest { id: id_at(Timestamp::now()), claims, machine_is_off: true, ..DataRequest::default() };
-    let mut data = volumes::plan_claims(&request.context, &running, &wanted, &[], &[]).await?;
+    let mut data = match volumes::plan_claims(&request.context, &running, &wanted, &[], &[]).await {
+        // The bucket may have been lost together with the servers.
+        Err(RecoveryError::Backups(FileError::Unavailable(why))) => {
+            eprintln!("warning: only standby copies count, because the backups are out of reach: {why}");
+            volumes::plan_operations(&request.context, &running, &wanted.id, &promotions(&facts, &wanted)).await?
+        }
+        planned => planned?,
+    };
     facts.now = Timestamp::now();
     let held_back = if is_at_terminal() { Vec::new() } else { keep_allowed(&mut data, &facts) };
     let plan = MissingData::with_objects(&request.context, &running, data).await?;
@@ -52,4 +63,21 @@ pub async fn recover_claims(request: &RecoveryRequest, running: RunningCluster, 
         return Ok(());
     }
     report::until_interrupted(running::finish(&running, &ran, false)).await
+}
+
+/// The PVCs of a pod share an operation.
+fn promotions(facts: &ClusterFacts, wanted: &DataRequest) -> Vec<VolumeOperation> {
+    let spec =
+        |claims| OperationSpec { action: OperationAction::Promote, claims, machine_is_off: true, ..Default::default() };
+    let mut by_namespace = BTreeMap::<&str, Vec<String>>::new();
+    for claim in &wanted.claims {
+        by_namespace.entry(&claim.key.namespace).or_default().push(claim.key.name.to_string());
+    }
+
+    let mut all = Vec::new();
+    for (namespace, claims) in by_namespace {
+        let groups = volume_plan::groups(facts, namespace, &spec(claims));
+        all.extend(groups.into_iter().map(|claims| VolumeOperation::new(namespace, spec(claims))));
+    }
+    all
 }

@@ -136,6 +136,25 @@ pub fn takes_a_newer_backup() -> anyhow::Result<()> {
     })
 }
 
+pub fn needs_no_bucket() -> anyhow::Result<()> {
+    let all = lean_hosts(2, 0)?;
+    let bucket = bucket::Server::start(GATEWAY.parse()?)?;
+    let settings = bucket_settings(&bucket, &s3::recovery_key("no-bucket.key")?.1);
+    explained(all, |hosts| {
+        step("a class allows promotions", || start(hosts, &settings, &standby_class(AUTOMATIC)))?;
+        hosts[1].kubectl()?.run("create configmap latest")?;
+        hosts[0].switch_off()?;
+        bucket.state().is_down = true;
+
+        step("the standby copy takes over", || {
+            let said = output_of(&hosts[1], "server --cluster-reset", 0)?;
+            ensure!(said.contains("only standby copies count"), "the plan does not say that it lacks the backups");
+            hosts[1].kubectl()?.until(WRITER, |node| node == "server-2")?;
+            database(&hosts[1..])?.expect("precious")
+        })
+    })
+}
+
 pub fn recovery_starts_no_second_writer() -> anyhow::Result<()> {
     let all = vec![lean_host("server-1", 1)?, lean_host("spare", 4)?];
     let bucket = bucket::Server::start(GATEWAY.parse()?)?;

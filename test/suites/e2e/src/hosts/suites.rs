@@ -112,6 +112,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("a_reset_leaves_a_manual_class_to_a_person", super::resets::leaves_the_choice),
     ("a_reset_starts_no_second_writer", super::resets::starts_no_second_writer),
     ("a_reset_takes_a_newer_backup", super::resets::takes_a_newer_backup),
+    ("a_reset_needs_no_bucket", super::resets::needs_no_bucket),
     ("a_recovery_starts_no_second_writer", super::resets::recovery_starts_no_second_writer),
     ("the_second_of_two_machines_takes_over", super::two_machines::second_takes_over),
     ("a_replaced_server_keeps_its_verdict", super::older_disks::replaced_server_keeps_its_verdict),
