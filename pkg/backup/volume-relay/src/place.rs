@@ -176,7 +176,10 @@ impl BackupPlace {
                         if wrong_keys == names.len() || error.is_temporary() {
                             return Err(from_bucket(error));
                         }
-                        warnings.push(format!("PVC {}: {error}", name.claim));
+                        // A folder that never got a backup keeps the password for an earlier key, and hides nothing.
+                        if !folder.list(&format!("{name}/snapshots")).await.map_err(from_bucket)?.is_empty() {
+                            warnings.push(format!("PVC {}: {error}", name.claim));
+                        }
                     }
                 }
             }

@@ -103,6 +103,8 @@ fn large_database(site: &Site<'_>) -> anyhow::Result<()> {
         println!("    {}", app.volume("backup data-db-0")?);
     }
     app.refused("restore data-db-0 --as copy", &["No space left on device", STORAGE, "of 50.0 MiB are free"])?;
+    // A backup takes all PVCs of the namespace, and fails for one without data.
+    site.k.run("-n large delete pvc copy")?;
     app.refused("restore data-db-0 --replace", &["needs at least 40."])?;
     site.exec("large", "test ! -e /refused")?;
 
@@ -220,7 +222,7 @@ fn new_key(site: &Site<'_>, key: &str, recipient: &str) -> anyhow::Result<()> {
 
     let output = server.command(&server.program).args(["volume", "unlock", "--recovery-key", key]).output()?;
     let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && !said.contains("claim"), "the key does not open all passwords: {said}");
+    ensure!(output.status.success() && !said.contains("PVC"), "the key does not open all passwords: {said}");
     server.coracle(&format!("snapshot drill --recovery-key {key}")).map(drop)
 }
 
