@@ -105,7 +105,7 @@ fn returning_node(hosts: &mut [Host]) -> anyhow::Result<()> {
 
     hosts[1].terminate()?;
     k.run("delete node agent-1")?;
-    hosts[0].coracle("volume restore -n pair data-db-0")?;
+    refused(&hosts[0], "volume restore -n pair data-db-0", &["the data are back", "do not run"])?;
     hosts[1].relaunch()?;
 
     let app = Application::new(hosts, "pair", "local-path", &["data"])?;
