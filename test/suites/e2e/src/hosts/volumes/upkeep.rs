@@ -186,16 +186,20 @@ fn damage(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     }
     app.volume("restore data-db-0 --as proof")?;
 
-    flip_a_bit(&repository.find(PHOTO)?)?;
+    // The first backup of a new PVC takes its whole namespace, and would heal the damage too early.
+    let damage_photo = || app.volume("backup data-db-0").and_then(|_| flip_a_bit(&repository.find(PHOTO)?));
+    damage_photo()?;
     let said = app.volume("restore data-db-0 --as rest --salvage")?;
     ensure!(said.contains("\"/photo\""), "the salvage does not name the lost file: {said}");
 
     // A restore that finds damage brings a backup that heals it.
+    damage_photo()?;
     let condition = "-n damaged get pvc data-db-0 -o jsonpath={.status.conditions[0].lastProbeTime}";
     let before = k.run(condition)?;
     app.refused("restore data-db-0 --as whole", &["damaged/", "\"/photo\"", "--salvage"])?;
     k.until(condition, |time| time.trim() > before.trim())?;
     repository.restic("check --read-data")?;
+    k.run("-n damaged delete pvc whole")?;
     app.volume("backup data-db-0 --verify")?;
     repository.restic("prune")?;
     app.volume("backup data-db-0")?;
