@@ -38,8 +38,55 @@ async fn a_restore_keeps_kubeconfigs_revoked() {
             lab.restart(data).await;
 
             assert_eq!(accepts(&lab, &leaked).await, !knows, "{command}, {data}");
-            assert!(command == "rotate-ca" || accepts(&lab, &renewed).await, "{data}");
+            assert!(!knows || accepts(&lab, &renewed).await, "{command}, {data}");
         }
+    }
+}
+
+/// Whether the server takes this bearer token for somebody's.
+async fn knows(lab: &LabServer, token: &str) -> bool {
+    let review = json!({ "spec": { "token": token.trim().rsplit(':').next() } });
+    lab.send("POST", "/apis/authentication.k8s.io/v1/tokenreviews", review).await["status"]["authenticated"] == true
+}
+
+#[tokio::test]
+async fn a_restore_keeps_tokens_revoked() {
+    let mut lab = LabServer::start().await;
+    lab.send("POST", "/api/v1/namespaces/default/serviceaccounts", json!({"metadata": {"name": "robot"}})).await;
+    let of_account =
+        lab.send("POST", "/api/v1/namespaces/default/serviceaccounts/robot/token", json!({"spec": {}})).await;
+    let [deleted, kept] = [(); 2].map(|()| lab.run("token create").unwrap());
+    let of_servers = fs::read_to_string(lab.path("data/server/token")).unwrap();
+    let leaked = [&of_servers, &deleted, of_account["status"]["token"].as_str().unwrap()];
+    let saved = lab.run("snapshot save --data-dir=data").unwrap();
+    let among_later_ones = saved.split(' ').next().unwrap();
+    fs::copy(among_later_ones, lab.path("alone")).unwrap();
+
+    lab.run("token rotate --data-dir=data").unwrap();
+    let renewed = fs::read_to_string(lab.path("data/server/token")).unwrap();
+    lab.run(&format!("token delete {}", deleted.trim())).unwrap();
+    lab.run("certificate rotate-service-account-key").unwrap();
+    lab.run("certificate retire-service-account-keys").unwrap();
+    let newest = lab.run("snapshot save --data-dir=data").unwrap();
+    fs::copy(newest.split(' ').next().unwrap(), lab.path("newest")).unwrap();
+    fs::create_dir(lab.path("apart")).unwrap();
+    fs::rename(lab.path("alone"), lab.path("apart/alone")).unwrap();
+
+    // The last restore finds the old tokens on its machine, and must not take them for later ones.
+    for (snapshot, data, is_revoked) in [
+        ("apart/alone", "data", true),
+        (among_later_ones, "new", true),
+        ("apart/alone", "blank", false),
+        ("newest", "blank", true),
+    ] {
+        lab.stop();
+        lab.run(&format!("snapshot restore {snapshot} --data-dir={data}")).unwrap();
+        lab.restart(data).await;
+
+        for (number, token) in leaked.into_iter().enumerate() {
+            assert_eq!(knows(&lab, token).await, !is_revoked, "token {number} after {snapshot} in {data}");
+        }
+        assert!(knows(&lab, &renewed).await == is_revoked && knows(&lab, &kept).await, "{snapshot} in {data}");
     }
 }
 

@@ -10,6 +10,7 @@ mod cluster_settings;
 mod encryption;
 mod envtest;
 mod import;
+mod impostor;
 mod issuers;
 mod k3s_directory;
 mod keys;

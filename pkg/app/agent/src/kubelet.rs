@@ -109,6 +109,7 @@ pub fn start(
         config.pod_network = Some(Arc::new(PodGate { policies: to.policies, recorder, cni: to.cni, families }));
     }
     config.is_confined = node.is_confined.subscribe();
+    config.holds_pods_back = node.holds_pods_back.subscribe();
     config.client = Some(to.client);
     config.node_ips = node.ips.iter().copied().collect();
     config.cluster_dns = vec![*node.network.dns_addresses().primary()];

@@ -65,6 +65,8 @@ pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<
         passed.log_warnings();
         let data_dir = &options.common.data_dir;
         let token = options.token.read()?;
+        let parsed = token.as_deref().and_then(|token| pki::JoinToken::parse(token).ok());
+        let has_server_token = parsed.is_some_and(|token| token.ca_hash.is_some() && token.may_be_for_servers());
         host::claim::claim_machine(&node.name, data_dir)?;
         let copy_keys = offline_secrets::of_agent(&node)?;
         // A locked-out agent finds a new token in its --token-file without a restart.
@@ -79,6 +81,11 @@ pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<
         .await?;
         if let (Some(redirection), true) = (redirection, joined.is_accepted()) {
             redirection.complete(data_dir)?;
+        }
+        if has_server_token {
+            tracing::warn!(
+                "this agent has joined, and needs no token any more; remove the server token from its settings"
+            );
         }
         let info = &joined.info;
         anyhow::ensure!(!info.is_confined, "the cluster is a rehearsal, which takes agents only after it is opened");
@@ -229,6 +236,7 @@ fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
         pod_transport: Default::default(),
         routed_networks: watch::Sender::default(),
         is_confined: watch::Sender::default(),
+        holds_pods_back: watch::Sender::default(),
         kubelet_inlet: ::kubelet::KubeletInlet::default(),
         api_endpoints: watch::Sender::default(),
         dns_pod: Default::default(),

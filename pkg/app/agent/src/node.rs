@@ -37,6 +37,8 @@ pub struct LocalNode {
     pub routed_networks: tokio::sync::watch::Sender<Vec<ipnet::IpNet>>,
     /// Whether its pods must reach nothing outside the cluster, as in a rehearsal that nobody has opened.
     pub is_confined: tokio::sync::watch::Sender<bool>,
+    /// Whether no container may start yet, because this server's data may be outdated.
+    pub holds_pods_back: tokio::sync::watch::Sender<bool>,
     /// The pods of DNS and the gateway, under another network plugin.
     pub dns_pod: tokio::sync::watch::Sender<built_in_pods::LocalPod>,
     pub gateway_pod: tokio::sync::watch::Sender<built_in_pods::LocalPod>,

@@ -119,7 +119,7 @@ fn store_ids(text: &str) -> Option<StoreIds> {
     let directory = tempfile::tempdir().ok()?;
     std::fs::write(directory.path().join("FORMAT"), text).ok()?;
     let owner = membership::store_owner(directory.path()).ok()??;
-    Some(StoreIds { member: owner.member, cluster: owner.cluster?, earlier: owner.earlier })
+    Some(StoreIds { member: owner.member, timeline: owner.timeline()? })
 }
 
 /// The file is private, because settings can have secrets.

@@ -83,7 +83,7 @@ fn recover_options(
 
 fn print_next_steps(options: &ServerOptions, first: &str) {
     println!("{first} Other servers stop when they come back, and say why. On each,");
-    println!("run `coracle machine rejoin --server https://THIS_SERVER:6443`, or start the server once with --resync.");
+    println!("run `coracle machine rejoin --server https://THIS_SERVER:6443`.");
     if options.member.non_voting {
         println!(
             "This server votes now. If there is just one other, first give it `server: URL` and `non-voting: true`."

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use auth::authn::{bootstrap_token, join_token};
+use auth::authn::{bootstrap_token, former_tokens, join_token};
 use client::Api;
 use config::joining::{AdminOptions, TokenCommand, TokenCreate};
 use config::store::StoreOutputFormat;
@@ -14,7 +14,6 @@ use futures::future::LocalBoxFuture;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams};
-use membership::former_tokens;
 use pki::JoinToken;
 use serde_json::{Value, json};
 
@@ -150,10 +149,7 @@ async fn rotate(admin: &AdminOptions, data_dir: &Path) -> anyhow::Result<()> {
     let data = known.data.get_or_insert_default();
     // Without a token of their own, agents join with the server's.
     let shared = data.get(join_token::AGENT).is_none();
-    if let Some(old) = data.insert(join_token::SERVER.to_owned(), ByteString(join_token::hash(&secret).into_bytes())) {
-        let former = data.entry(former_tokens::KEY.to_owned()).or_default();
-        former.0 = former_tokens::with(&former.0, &old.0);
-    }
+    former_tokens::replace(data, &secret);
     // The Secret is written first: an old token in the file is better than one that the cluster does not know.
     api.replace(join_token::SECRET, &PostParams::default(), &known).await?;
     let token = pki::join_token(&file, "server", &ca_pem, Some(&secret))?;

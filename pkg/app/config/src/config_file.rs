@@ -350,7 +350,7 @@ mod tests {
 
     #[test]
     fn values_arrive_as_they_were_written() {
-        let file = "token: 0012345678901234\nwrite-kubeconfig-mode: 0644\ndisable-agent: \"true\"\nresync: false\n\
+        let file = "token: 0012345678901234\nwrite-kubeconfig-mode: 0644\ndisable-agent: \"true\"\ncluster-reset: false\n\
                     node-name: 1e3\nnode-label: [a=1.10, b=0x1F]\ntls-san: ~\ncluster-init: True\n";
         let expanded = expand_with(&[("config.yaml", file)], &["--disable-scheduler=true"]).expect("the file is good");
         let expected = [

@@ -45,7 +45,7 @@ pub struct AgentOptions {
 #[derive(Clone, Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct TokenOptions {
-    /// Join token. Full tokens (K10...) also verify the cluster's identity
+    /// Join token. It goes only to a server that has its CA (K10...), or proves that it knows it
     #[arg(long, short = 't', value_name = "TOKEN", env = "CORACLE_TOKEN", hide_env_values = true)]
     #[arg(add = MACHINE)]
     pub token: Option<String>,
@@ -81,8 +81,9 @@ impl TokenOptions {
 #[derive(Clone, Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct MemberOptions {
-    /// Start a cluster that other servers can join. This is the default; the flag only states the intent
-    #[arg(long, conflicts_with = "server", add = MACHINE)]
+    /// Create a cluster unless one has --vip. Give it once, to the first server; without it, a server with a token and
+    /// --vip or --server waits for its cluster
+    #[arg(long, add = MACHINE)]
     pub cluster_init: bool,
     /// URL of a server whose cluster this server joins
     #[arg(long, short = 's', value_name = "URL", env = "CORACLE_URL", add = MACHINE)]

@@ -12,7 +12,7 @@ use crate::effective::EffectiveSettings;
 use crate::scope::ClusterScope;
 
 /// These describe one machine, or its way into the cluster.
-const NOT_PORTABLE: &str = "config server token token-file cluster-init resync cluster-reset cluster-reset-restore-path \
+const NOT_PORTABLE: &str = "config server token token-file cluster-init cluster-reset cluster-reset-restore-path \
     node-name node-ip node-external-ip node-external-dns node-internal-dns provider-id advertise-address bind-address";
 /// The service writes these files, or the machine has its own.
 const NOT_INPUTS: [&str; 4] = ["write-kubeconfig", "audit-log-path", "resolv-conf", "watchdog-device"];

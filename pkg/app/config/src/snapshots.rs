@@ -44,10 +44,6 @@ pub struct ResetOptions {
     /// With --cluster-reset: restore this snapshot instead, and start nothing
     #[arg(long, value_name = "FILE", requires = "cluster_reset", add = MACHINE)]
     pub cluster_reset_restore_path: Option<PathBuf>,
-    /// With --server: if this server was removed, or its data predates a reset or belongs to another cluster, set the
-    /// old data aside and join as a new server
-    #[arg(long, requires = "server", add = MACHINE)]
-    pub resync: bool,
 }
 
 #[derive(Clone, Debug, Args)]

@@ -8,7 +8,7 @@ use admin_api::store::StoreReport;
 use apimachinery::{ApiError, ApiResult};
 use apiserver::ClusterAdminApi;
 use async_trait::async_trait;
-use auth::authn::join_token;
+use auth::authn::{bootstrap_token, join_token};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use component_base::Shutdown;
@@ -103,11 +103,8 @@ impl JoinApi {
         self.registry.read("", "secrets", "kube-system", name)
     }
 
-    /// The hash of the agents' token, if they have one of their own.
-    fn agent_token(&self) -> Option<String> {
-        let tokens = self.secret(join_token::SECRET)?;
-        let hash = STANDARD.decode(tokens["data"][join_token::AGENT].as_str()?).ok()?;
-        String::from_utf8(hash).ok()
+    fn secret_value(&self, name: &str, key: &str) -> Option<String> {
+        String::from_utf8(STANDARD.decode(self.secret(name)?["data"][key].as_str()?).ok()?).ok()
     }
 }
 
@@ -145,6 +142,16 @@ impl ClusterAdminApi for JoinApi {
         self.members.pki.server_ca().cert_pem()
     }
 
+    fn answer_challenge(&self, challenge: &str) -> Option<String> {
+        let challenge = pki::TokenChallenge::parse(challenge)?;
+        let id = &challenge.bootstrap_id;
+        let of_bootstrap = self.secret_value(&format!("{}{id}", bootstrap_token::SECRET_PREFIX), "token-secret");
+        let of_bootstrap = of_bootstrap.map(|secret| join_token::hash(&format!("{id}.{secret}")));
+        let lasting = [join_token::SERVER, join_token::AGENT].map(|key| self.secret_value(join_token::SECRET, key));
+        let ca_pem = self.authority();
+        lasting.into_iter().chain([of_bootstrap]).flatten().find_map(|hash| challenge.answer(&hash, &ca_pem))
+    }
+
     fn config(&self) -> Value {
         let pki = &self.members.pki;
         let cluster = ClusterInfo {
@@ -159,7 +166,6 @@ impl ClusterAdminApi for JoinApi {
             cluster,
             timeline: self.members.timeline(),
             voters: self.storage().voter_ids().len(),
-            has_applications: membership::unused::has_applications(&self.storage().state()),
         };
         serde_json::to_value(response).unwrap_or_default()
     }
@@ -167,7 +173,7 @@ impl ClusterAdminApi for JoinApi {
     fn admit(&self, request: &Value) -> ApiResult<Value> {
         let request: join::protocol::KeysRequest = parse(request)?;
         let known = JoiningServerInfo {
-            agent_token: self.agent_token(),
+            agent_token: self.secret_value(join_token::SECRET, join_token::AGENT),
             is_agent: self.secret(&controller::node_identity_secret(&request.name)).is_some(),
         };
         Ok(json!(self.members.admit(&request, &known).map_err(api_error)?))

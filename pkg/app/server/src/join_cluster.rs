@@ -10,8 +10,7 @@ use join::protocol::KeysRequest;
 use membership::{JoiningServer, ServerAdmission, ServerDirectory, reset};
 
 /// Gets the keys of the cluster to join. Returns `None` if this server joins none, or has joined already.
-/// `had_joined`: the options have the settings of the cluster that was in the data directory.
-pub async fn begin(options: &ServerOptions, name: &str, had_joined: bool) -> anyhow::Result<Option<JoiningServer>> {
+pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option<JoiningServer>> {
     let data_dir = &options.common.data_dir;
     let directory = ServerDirectory::of(data_dir);
     if let Some(url) = options.member.server.as_deref().filter(|_| directory.has_joined())
@@ -20,7 +19,7 @@ pub async fn begin(options: &ServerOptions, name: &str, had_joined: bool) -> any
         let info = async { ClusterClient::find(url, &token, None).await?.cluster_info().await };
         let known = ClusterClient::known(url, None, pki::Pki::server_authorities_in(&data_dir.join("server/tls"))?)?;
         let missed_rotation = known.has_replaced_authorities();
-        reset::check_timeline(data_dir, options.reset.resync, (url, &token), info, missed_rotation).await?;
+        reset::check_timeline(data_dir, &token, info, missed_rotation).await?;
     }
     let Some(url) = options.member.server.as_deref().filter(|_| !directory.has_joined()) else {
         if directory.is_joining() {
@@ -31,13 +30,6 @@ pub async fn begin(options: &ServerOptions, name: &str, had_joined: bool) -> any
         return Ok(None);
     };
     let token = token(options)?;
-    if had_joined {
-        tracing::info!("starting again, to get the settings of the cluster");
-        host::restart::now()?;
-    }
-    if options.reset.resync {
-        directory.discard_interrupted_join()?;
-    }
     Ok(Some(JoiningServer::begin(directory, &token, request_keys(options, url, &token, name)).await?))
 }
 

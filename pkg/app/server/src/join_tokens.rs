@@ -6,19 +6,19 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
-use auth::authn::join_token;
+use auth::authn::{former_tokens, join_token};
 use client::{Api, Client};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ObjectMeta, PostParams};
-use membership::former_tokens;
+use membership::reset;
 
-use crate::context::ServerContext;
+use crate::context::{ServerContext, TOKEN_FILE};
 
-pub const NOT_OF_CLUSTER: &str =
-    "--token is not this cluster's token: leave it out, or replace the cluster's with `coracle token rotate`";
+pub const NOT_OF_CLUSTER: &str = "--token is not this cluster's token: leave it out, or replace the cluster's with `coracle token rotate`. To join \
+     the cluster of that token instead, run `coracle machine rejoin`";
 
-/// Creates the Secret at the first start, and updates the agents' token when it has changed.
+/// Creates the Secret at the first start, and updates the tokens that have changed.
 ///
 /// # Errors
 ///
@@ -37,17 +37,38 @@ pub async fn publish(client: Client, context: &ServerContext) -> anyhow::Result<
         api.create(&PostParams::default(), &secret).await?;
         return context.save_token();
     };
+    let before = known.data.clone();
     let data = known.data.get_or_insert_default();
+    follow_restore(data, context)?;
     if data.get(join_token::SERVER) == Some(&server) {
         context.save_token()?;
-    } else if data.get(former_tokens::KEY).is_some_and(|list| former_tokens::contains(&list.0, &server.0)) {
+    } else if former_tokens::contains(data, &context.token.secret) {
         tracing::info!("`coracle token rotate` has replaced the token of this start; the cluster's token counts");
     } else if context.explicit_token {
         bail!(NOT_OF_CLUSTER);
     }
-    if let Some(agent) = agent.filter(|agent| data.get(join_token::AGENT) != Some(agent)) {
-        data.insert(join_token::AGENT.to_owned(), agent);
+    data.extend(agent.map(|agent| (join_token::AGENT.to_owned(), agent)));
+    if known.data != before {
         api.replace(join_token::SECRET, &PostParams::default(), &known).await?;
+    }
+    Ok(())
+}
+
+/// A restore leaves the newest token that it knows of in the file. The first start makes the restored Secret agree.
+fn follow_restore(data: &mut former_tokens::SecretData, context: &ServerContext) -> anyhow::Result<()> {
+    let data_dir = &context.options.common.data_dir;
+    if reset::snapshot_settings(data_dir)?.is_none() {
+        return Ok(());
+    }
+
+    let newest = pki::JoinToken::parse(&std::fs::read_to_string(data_dir.join(TOKEN_FILE))?)?.secret;
+    let is_known = data.get(join_token::SERVER).is_some_and(|hash| hash.0 == join_token::hash(&newest).as_bytes());
+    if !is_known && !former_tokens::contains(data, &newest) {
+        // The settings may have a token from between the two, with which this server must still start.
+        if context.token.secret != newest {
+            former_tokens::replace(data, &context.token.secret);
+        }
+        former_tokens::replace(data, &newest);
     }
     Ok(())
 }

@@ -17,7 +17,6 @@ mod backup_home;
 mod backup_leader;
 mod backups;
 mod clients;
-mod cluster_summary;
 mod confinement;
 mod conflicting_cluster;
 mod context;
@@ -107,8 +106,7 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
         own_cluster::announce(&options, &addresses.heartbeats).await;
         let redirection = own_cluster::follow_rejoin(&mut options)?;
         own_cluster::follow_successor(&mut options).await?;
-        own_cluster::follow_used_cluster(&mut options).await?;
-        own_cluster::find_at_vip(&mut options, &addresses.heartbeats).await?;
+        own_cluster::find_or_create(&mut options, &addresses.heartbeats).await?;
         let (settings, options) = StartSettings::find(options).await?;
 
         let stages = ShutdownStages::default();
@@ -119,8 +117,8 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
         }
         let OpenedParts { authentication, security, listener, peer_listener } =
             open_parts(&options, &settings, &stages.api).await?;
-        let joining = join_cluster::begin(&options, &node.name, settings.has_joined).await;
-        // That step may have found the data outdated, or set outdated data aside.
+        let joining = join_cluster::begin(&options, &node.name).await;
+        // That step may have found the data outdated.
         outdated::stand_back(&options.common.data_dir, runnable_node.as_ref()).await?;
         let joining = joining?;
         let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
@@ -142,7 +140,6 @@ fn serve(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> 
             redirection.complete(&context.options.common.data_dir)?;
         }
         succession::restored::forget(&context.options.common.data_dir)?;
-        membership::giving_way::forget(&context.options.common.data_dir)?;
         store_metrics::register_all(&storage);
         let members = storage.member_ids().len();
         warn_if_even(storage.voter_ids().len());

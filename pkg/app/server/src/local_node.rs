@@ -46,6 +46,7 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
         is_backend_fixed: false,
         pod_transport: Default::default(),
         routed_networks: tokio::sync::watch::Sender::new(ipnet::IpNet::aggregate(&options.node.routed_networks)),
+        holds_pods_back: Default::default(),
         is_confined: tokio::sync::watch::Sender::new(backup::rehearsal::is_confined(&options.common.data_dir)),
         kubelet_inlet: kubelet::KubeletInlet::default(),
         api_endpoints: Default::default(),

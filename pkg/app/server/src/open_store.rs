@@ -1,19 +1,21 @@
 //! This server's store, alone or as a member of several.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use component_base::clock::{Clock as _, SystemClock};
 use config::ServerOptions;
 use membership::JoiningServer;
-use storage::{OpenError, PeerConfig, Storage};
+use storage::{KeepState, OpenError, PeerConfig, Storage};
 use tokio::net::TcpListener;
 
 use crate::context::ServerContext;
 use crate::{addresses, store_report};
 
-/// Listens for other servers, so that a single server can grow into a cluster without a restart. `--cluster-init` only
-/// states that intention: without it, a port in use means that no server can join, not that this one cannot start.
+/// Listens for other servers, so that a single server can grow into a cluster without a restart. Without
+/// `--cluster-init` or `--server`, a port in use means that no server can join, not that this one cannot start.
 pub async fn listen(options: &ServerOptions) -> anyhow::Result<Option<TcpListener>> {
     // A server of production that reached this port would learn that it was replaced, and stop.
     if options.is_rehearsal {
@@ -58,6 +60,8 @@ pub async fn open(
     config.encryption = storage::Encryption { prefix: registry::SECRET_KEYS, keys: context.pki.secret_keys() };
     config.join = joining.is_some();
     config.non_voting = options.member.non_voting;
+    let data_dir = options.common.data_dir.clone();
+    config.keep_state = Some(KeepState(Arc::new(move |state| keep_state(&data_dir, state))));
     config.timing = options.store.timing()?;
     config.version = store_report::version();
     config.quota_bytes = options.store.store_quota;
@@ -84,6 +88,16 @@ pub async fn open(
         );
     }
     Ok(storage)
+}
+
+/// Saves a state that the leader's is about to replace.
+fn keep_state(data_dir: &Path, state: backup::restore::StoreState) -> std::io::Result<()> {
+    let saved = backup::replaced::save_state(data_dir, state, SystemClock.wall().as_secs());
+    let saved = saved.map_err(std::io::Error::other)?;
+    tracing::warn!(
+        "this server takes the leader's store, and cannot tell whether that has all of its own writes; {saved}"
+    );
+    Ok(())
 }
 
 /// A server that starts on a full disk waits, as a running one does.

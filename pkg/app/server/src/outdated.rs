@@ -5,10 +5,27 @@ use std::time::Duration;
 
 use admin_api::problem::{Problem, area};
 use agent::checked_node::CheckedNode;
+use agent::node::LocalNode;
+use component_base::Shutdown;
 use storage::{OutdatedServer, Storage};
 
 /// A runtime that does not answer must not hide the verdict. The service's next start tries again.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
+/// How long new pods wait for servers that do not answer. Those may be lost for good.
+const MEETING_LIMIT: Duration = Duration::from_secs(10);
+
+/// Lets no pod start before this server has asked all others. One of them may have gone on alone after a reset, and then a
+/// quorum of the rest proves nothing. Pods that run are not affected.
+pub fn hold_pods_back(node: &LocalNode, storage: &Storage, shutdown: &Shutdown) {
+    let (holds_back, storage) = (node.holds_pods_back.clone(), storage.clone());
+    holds_back.send_replace(true);
+    shutdown.spawn_until_triggered(async move {
+        if tokio::time::timeout(MEETING_LIMIT, storage.meet_others()).await.is_err() {
+            tracing::info!("not all other servers have answered; starting pods without them");
+        }
+        holds_back.send_replace(storage.verdict().is_some());
+    });
+}
 
 /// Fails if the data directory has a verdict, after stopping the pods that would go on with outdated volumes and objects.
 pub async fn stand_back(data_dir: &Path, node: Option<&CheckedNode>) -> anyhow::Result<()> {

@@ -1,33 +1,32 @@
-//! Gives a start the URL of its cluster if that comes from a command, from a recovery or from the virtual address.
-//! A server that has its cluster announces it there.
+//! Decides which cluster a server belongs to: the one in its data, one that a command or a recovery has named, the one at
+//! its virtual address, or a new one.
+//!
+//! Silence is no proof that no cluster exists, because all other servers may be off. So a server that could join creates
+//! a cluster only if it is told to.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow};
 use cluster_settings::SavedSettings;
 use component_base::Shutdown;
-use component_base::task::spawn;
 use config::ServerOptions;
 use config::cluster_wide::RULES;
 use join::ClusterClient;
 use join::redirection::JoinRedirection;
-use membership::{ServerDirectory, giving_way};
-use virtual_ip::{ClusterSearch, SearchOutcome, SearchRole};
+use membership::{ServerDirectory, reset};
+use virtual_ip::Patience;
 
 use crate::conflicting_cluster::api_url;
 use crate::{local_node, virtual_addresses};
 
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// If this server has a cluster, keeps blank servers from founding another until its `heartbeats` begin. Call it first, as
+/// If this server has a cluster, keeps blank servers from creating another until its `heartbeats` begin. Call it first, as
 /// any later step may take long or end the start.
 pub async fn announce(options: &ServerOptions, heartbeats: &Shutdown) {
     let data_dir = &options.common.data_dir;
-    let has_cluster = ServerDirectory::of(data_dir).has_joined()
-        || backup::restore::half_done(data_dir).is_some()
-        || giving_way::path(data_dir).exists();
-    if !has_cluster || options.is_rehearsal {
+    if !has_cluster(data_dir) || options.is_rehearsal {
         return;
     }
 
@@ -43,31 +42,20 @@ pub async fn announce(options: &ServerOptions, heartbeats: &Shutdown) {
     }
 }
 
+fn has_cluster(data_dir: &Path) -> bool {
+    ServerDirectory::of(data_dir).has_joined() || backup::restore::half_done(data_dir).is_some()
+}
+
 /// The cluster's setting at the last run, which this server's own files need not have.
 fn saved_vip(data_dir: &Path, key_file: Option<&Path>) -> anyhow::Result<Option<IpAddr>> {
     let saved = SavedSettings::read(data_dir, key_file)?;
     Ok(saved.and_then(|saved| saved.record.values(&RULES).get("vip")?.texts.first()?.parse().ok()))
 }
 
-/// After this server's unused cluster has given way, makes this start a join of the other one. Like a wait for a quorum, the
-/// wait for that cluster has no limit.
-pub async fn follow_used_cluster(options: &mut ServerOptions) -> anyhow::Result<()> {
-    let Some(url) = giving_way::resume(&options.common.data_dir).await? else { return Ok(()) };
-    // `coracle machine rejoin` may have named another cluster since.
-    if JoinRedirection::is_pending(&options.common.data_dir)? {
-        return Ok(());
-    }
-
-    let file = giving_way::path(&options.common.data_dir);
-    let way_out = format!("to found a new cluster instead, remove {} and restart", file.display());
-    tracing::info!(url, "joining the cluster at the virtual IP; {way_out}");
-    let failed = || format!("this server has given way to the cluster at {url}; {way_out}");
-    let token = options.member.token.read()?.ok_or(join::Error::TokenNeeded).with_context(failed)?;
-    while !ClusterClient::is_open_to_server(&url, &token).await.with_context(failed)? {
-        tokio::time::sleep(PAUSE).await;
-    }
+/// Makes this start a join of the cluster at `url`, whatever the flags say.
+fn join_at(options: &mut ServerOptions, url: String) {
     options.member.server = Some(url);
-    Ok(())
+    options.member.cluster_init = false;
 }
 
 /// Gives this start the URL and the token of `coracle machine rejoin`.
@@ -75,99 +63,92 @@ pub fn follow_rejoin(options: &mut ServerOptions) -> Result<Option<JoinRedirecti
     let found = JoinRedirection::find(&options.common.data_dir, options.member.server.as_deref())?;
     let Some(redirection) = found else { return Ok(None) };
 
-    options.member.server = Some(redirection.server.clone());
+    join_at(options, redirection.server.clone());
     options.member.token.prefer(redirection.token.as_deref());
     Ok(Some(redirection))
 }
 
-/// After a notice of `coracle recover`, makes this start one with `--server`, `--token` and `--resync`. An interrupted join
-/// goes on with its data.
-pub async fn follow_successor(options: &mut ServerOptions) -> Result<(), succession::Error> {
-    let Some(notice) = succession::restored::awaited(&options.common.data_dir).await? else { return Ok(()) };
-
-    options.member.server = Some(notice.url);
-    options.member.token.prefer(Some(&notice.token));
-    options.reset.resync = ServerDirectory::of(&options.common.data_dir).has_joined();
-    Ok(())
-}
-
-/// Lets a server without data join the cluster at its `--vip`. If it founds that cluster instead, it keeps others from doing
-/// so until its `heartbeats` begin.
-pub async fn find_at_vip(options: &mut ServerOptions, heartbeats: &Shutdown) -> anyhow::Result<()> {
-    let Some(vip) = options.virtual_addresses.vip else { return Ok(()) };
-    let Some(role) = role(options, vip).await? else { return Ok(()) };
-    let url = api_url(vip, options.api.https_listen_port);
-    options.member.server = None;
-
-    let opened = ClusterSearch::open(vip, options.virtual_addresses.vip_interface.as_deref(), role).await;
-    if opened.is_err() {
-        // This names a wrong flag more exactly.
-        virtual_addresses::check(options, &local_node::describe(options)?.ips).await?;
-    }
-    let mut search = opened.with_context(|| format!("--vip {vip}"))?;
-    tracing::info!(%vip, "looking for the cluster at the virtual IP");
-
-    let taken = "another cluster answers at this address. To join it, give its server token as --token; to found a \
-                 cluster beside it, give another --vip";
-    let refused = || format!("--vip {vip}: the token may be wrong, or {taken}");
-    // The cluster may have given a vote to an interrupted join. Then it has no quorum until this server is back.
+/// After a notice of `coracle recover`, sets the replaced store aside, and makes this start a join of the restored cluster.
+pub async fn follow_successor(options: &mut ServerOptions) -> anyhow::Result<()> {
     let data_dir = &options.common.data_dir;
-    let is_awaited = ServerDirectory::of(data_dir).is_joining() && backup::restore::cluster_in(data_dir)?.is_some();
-    while search.outcome().await? == SearchOutcome::ClusterExists {
-        let Some(token) = options.member.token.read()? else { bail!("--vip {vip}: {taken}") };
-        if is_awaited || ClusterClient::is_open_to_server(&url, &token).await.with_context(refused)? {
-            tracing::info!(url, "joining the cluster at the virtual IP");
-            options.member.server = Some(url);
-            return Ok(());
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    let Some(notice) = succession::restored::awaited(data_dir).await? else { return Ok(()) };
 
-    tracing::info!(%vip, "no cluster has the virtual IP; founding one");
-    spawn(search.keep_claim(heartbeats.clone()));
-    Ok(())
-}
-
-/// As in [`find_at_vip`], a URL of this very server names no cluster to join.
-pub fn forget_own_url(options: &mut ServerOptions) {
-    let (vip, port) = (options.virtual_addresses.vip, options.api.https_listen_port);
-    options.member.server.take_if(|url| vip.is_some_and(|vip| is_own(url, port, vip)));
-}
-
-/// `None` if the data or `--server` names the cluster.
-async fn role(options: &ServerOptions, vip: IpAddr) -> anyhow::Result<Option<SearchRole>> {
-    let data_dir = &options.common.data_dir;
-    let directory = ServerDirectory::of(data_dir);
     backup::mounted::resume(data_dir)?;
-    if directory.has_joined() || backup::restore::half_done(data_dir).is_some() || options.disable_apiserver {
-        return Ok(None);
+    if backup::restore::cluster_in(data_dir)? == Some(notice.replaces) {
+        tracing::warn!("joining the restored cluster; {}", reset::set_aside(data_dir)?);
     }
-    if options.member.server.as_deref().is_some_and(|url| !is_own(url, options.api.https_listen_port, vip)) {
-        return Ok(None);
-    }
+    join_at(options, notice.url);
+    options.member.token.prefer(Some(&notice.token));
+    Ok(())
+}
 
-    if !options.reset.resync {
-        directory.complete_join_of_voter().await?;
+/// Lets a server without data and without `--server` wait for the cluster at its `--vip`, or create it. A creator keeps others
+/// from doing the same until its `heartbeats` begin.
+pub async fn find_or_create(options: &mut ServerOptions, heartbeats: &Shutdown) -> anyhow::Result<()> {
+    let data_dir = options.common.data_dir.clone();
+    let directory = ServerDirectory::of(&data_dir);
+    backup::mounted::resume(&data_dir)?;
+    directory.complete_join_of_voter().await?;
+    if has_cluster(&data_dir) || options.disable_apiserver {
+        return Ok(());
     }
     let must_join = directory.is_joining() || options.member.non_voting;
-    Ok(match (options.member.token.read()?, must_join) {
-        _ if directory.has_joined() => None,
-        (None, true) => None,
-        (None, false) => Some(SearchRole::Founder),
-        (Some(_), true) => Some(SearchRole::Joiner),
-        (Some(_), false) => Some(SearchRole::Either),
-    })
+    let token = options.member.token.read()?;
+    if token.is_some() || !must_join {
+        forget_own_url(options);
+    }
+    let (Some(vip), None) = (options.virtual_addresses.vip, &options.member.server) else { return Ok(()) };
+    virtual_addresses::check(options, &local_node::describe(options)?.ips).await?;
+
+    let interface = options.virtual_addresses.vip_interface.clone();
+    if !must_join && (options.member.cluster_init || token.is_none()) {
+        tracing::info!(%vip, "listening for a cluster at the virtual IP");
+        let patience = if token.is_some() { Patience::Long } else { Patience::Short };
+        if !virtual_ip::has_cluster(vip, interface.as_deref(), patience)
+            .await
+            .with_context(|| format!("--vip {vip}"))?
+        {
+            tracing::info!(%vip, "no cluster has the virtual IP; creating one");
+            virtual_ip::announce_cluster(vip, interface, heartbeats.clone()).await;
+            return Ok(());
+        }
+    }
+
+    let taken = "another cluster answers at this address. To join it, give its server token as --token; to create a \
+                 cluster beside it, give another --vip";
+    let Some(token) = token else { return if must_join { Ok(()) } else { Err(anyhow!("--vip {vip}: {taken}")) } };
+    let refused = || format!("--vip {vip}: the token may be wrong, or {taken}");
+    let url = api_url(vip, options.api.https_listen_port);
+    // The cluster may have given a vote to an interrupted join. Then it has no quorum until this server is back.
+    let is_awaited = directory.is_joining() && backup::restore::cluster_in(&data_dir)?.is_some();
+    // Like a wait for a quorum, this has no limit.
+    while !is_awaited && !ClusterClient::is_open_to_server(&url, &token).await.with_context(refused)? {
+        tokio::time::sleep(PAUSE).await;
+    }
+    tracing::info!(url, "joining the cluster at the virtual IP");
+    join_at(options, url);
+    Ok(())
 }
 
-/// Whether the URL names this very server, as in a file that all servers share.
-fn is_own(url: &str, port: u16, vip: IpAddr) -> bool {
-    let found = client::balanced::server_address(url).ok().and_then(|address| address.to_socket_addrs().ok());
-    // With `ip_nonlocal_bind`, only the second step fails for another machine's address. It sends nothing.
-    let is_local = |address: SocketAddr| {
-        let socket = UdpSocket::bind((address.ip(), 0));
-        socket.is_ok_and(|socket| socket.connect(address).is_ok())
+/// Drops a `--server` that names no other machine, as in a file that all servers share. The server then looks for its cluster at
+/// the virtual IP, or creates it if it is told to.
+pub fn forget_own_url(options: &mut ServerOptions) {
+    let (vip, is_told) = (options.virtual_addresses.vip, options.member.cluster_init);
+    let is_own = |address: SocketAddr| match Some(address.ip()) == vip {
+        true => is_told,
+        false => (vip.is_some() || is_told) && is_local(address),
     };
-    found.into_iter().flatten().any(|address| address.port() == port && address.ip() != vip && is_local(address))
+    let port = options.api.https_listen_port;
+    options.member.server.take_if(|url| addresses_of(url).any(|address| address.port() == port && is_own(address)));
+}
+
+fn addresses_of(url: &str) -> impl Iterator<Item = SocketAddr> {
+    client::balanced::server_address(url).ok().and_then(|address| address.to_socket_addrs().ok()).into_iter().flatten()
+}
+
+/// With `ip_nonlocal_bind`, only the second step fails for another machine's address. It sends nothing.
+fn is_local(address: SocketAddr) -> bool {
+    UdpSocket::bind((address.ip(), 0)).is_ok_and(|socket| socket.connect(address).is_ok())
 }
 
 #[cfg(test)]

@@ -22,9 +22,8 @@ use crate::settings::SettingsFollower;
 use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
 use crate::{
-    addons, backup_leader, backups, clients, confinement, conflicting_cluster, daemon_sets, dns_service, elected_loops,
-    ingress, keys, kubelet_checks, kubelet_routes, local_node, monitoring, moves, readiness, remove_deleted_servers,
-    rivals,
+    addons, backup_leader, backups, clients, confinement, daemon_sets, dns_service, elected_loops, ingress, keys,
+    kubelet_checks, kubelet_routes, local_node, monitoring, moves, outdated, readiness, remove_deleted_servers, rivals,
 };
 
 /// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
@@ -81,7 +80,6 @@ impl RunningServer<'_> {
             biased;
             signal = &mut signal => signal.map(|()| false),
             refused = rivals::wait_until_refused(self.context, self.storage) => refused.map(|()| true),
-            yielded = conflicting_cluster::wait_until_given_way(self.context, self.storage) => yielded.map(|()| true),
             removed = wait_until_removed(self.storage) => Err(removed.into()),
             outcome = self.start(node, started) => outcome.or_else(|error| self.retry_with_newer_settings(error)).map(|()| true),
         };
@@ -186,6 +184,7 @@ impl RunningServer<'_> {
         if self.context.options.is_rehearsal {
             confinement::start(self.node, shutdown);
         }
+        outdated::hold_pods_back(self.node, self.storage, shutdown);
         let clients = clients::of_node(self.server, &self.node.name);
         let addresses = self.context.node_ips.subscribe();
         components::start(checked, self.node, addresses, clients, local_node::kubelet_tls(self.context), shutdown)

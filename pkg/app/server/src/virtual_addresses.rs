@@ -20,7 +20,6 @@ use tokio::sync::watch;
 use virtual_ip::HolderEligibility;
 
 use crate::clients;
-use crate::cluster_summary::SummarySource;
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
 
@@ -87,8 +86,6 @@ impl VirtualAddresses {
         self.can_hand_over.send_replace(false);
         self.heartbeats.trigger();
         context.conflicting_cluster.send_replace(None);
-        let summary = Arc::new(SummarySource::new(storage.clone(), &options.common.data_dir, first_address(&options)));
-        shutdown.spawn_until_triggered(save_age_when_ready(summary.clone(), server.clone()));
         // A server without an API sends no heartbeats.
         if let Some(vip) = flags.vip.filter(|_| options.disable_apiserver) {
             shutdown.spawn(virtual_ip::announce_cluster(vip, flags.vip_interface.clone(), shutdown.clone()));
@@ -96,11 +93,9 @@ impl VirtualAddresses {
         if !flags.is_used() || options.disable_apiserver || flags.check(&options, &context.node_ips.borrow()).is_err() {
             return;
         }
-        let fitness = self.fitness.subscribe();
         let member = storage.clone();
         let config = virtual_ip::Config {
             cluster: storage.cluster_id().unwrap_or_default(),
-            summary: Arc::new(move || summary.summary(fitness.borrow().has_api)),
             is_outdated: Arc::new(move || member.verdict().is_some()),
             conflicting_cluster: context.conflicting_cluster.clone(),
             fitness: self.fitness.subscribe(),
@@ -129,11 +124,6 @@ impl VirtualAddresses {
             tracing::warn!("no other server has taken the virtual IPs in time");
         }
     }
-}
-
-async fn save_age_when_ready(summary: Arc<SummarySource>, server: apiserver::Server) {
-    server.becomes_ready(true).await;
-    summary.save_age();
 }
 
 async fn follow_fitness(

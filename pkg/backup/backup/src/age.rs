@@ -3,6 +3,7 @@
 
 use apimachinery::stored_time;
 use jiff::{SignedDuration, Timestamp};
+use timeline::Relation;
 
 use crate::archive::SnapshotHeader;
 
@@ -43,8 +44,7 @@ pub(crate) fn credible_time(own: &SnapshotHeader, all: &[SnapshotHeader], now: i
 }
 
 fn continues(later: &SnapshotHeader, earlier: &SnapshotHeader) -> bool {
-    let is_related = later.cluster == earlier.cluster || earlier.cluster.is_some_and(|id| later.earlier.contains(&id));
-    is_related && later.revision > earlier.revision
+    later.timeline().compare(&earlier.timeline()) == Relation::Ahead && later.revision > earlier.revision
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ pub mod replaced;
 pub mod replay;
 pub mod restore;
 pub mod revision;
+pub mod revocations;
 mod saving;
 pub mod schedule;
 mod server_files;

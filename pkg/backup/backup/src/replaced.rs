@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use component_base::cleanup::remove_tree;
 use component_base::{durable, files};
 use raft::offline::{self, OfflineStore, StoreOwner};
+use timeline::Relation;
 
 use crate::archive::{Archive, SnapshotContents, SnapshotHeader};
 use crate::directory::{self, ListedSnapshot, snapshot_directory};
@@ -89,6 +90,21 @@ pub fn save_all(data_dir: &Path) -> Result<Vec<ReplacedStore>, Error> {
     Ok(waiting.iter().map(|directory| save(data_dir, directory)).collect())
 }
 
+/// Saves the `state` of a server that runs, and is about to take another one's. `now` is in Unix seconds.
+pub fn save_state(data_dir: &Path, state: mvcc::Snapshot, now: u64) -> Result<ReplacedStore, Error> {
+    let server = data_dir.join("server");
+    let owner = offline::owner(&server.join("db"))?.ok_or_else(|| Error::NoOldStore(server.clone()))?;
+    let mut archive = archive_of(&server, &owner, state)?;
+    archive.header.created = now;
+    save_archive(data_dir, archive).map(ReplacedStore::Snapshot)
+}
+
+fn save_archive(data_dir: &Path, Archive { header, files, state, .. }: Archive) -> Result<PathBuf, Error> {
+    let snapshots = snapshot_directory(data_dir, None);
+    let contents = SnapshotContents { header, files, state };
+    Ok(snapshots.join(directory::save(&snapshots, directory::REPLACED, &contents, &SaveHandle::default())?.name))
+}
+
 /// Saves a directory that a replacement has just moved aside. The replacement is done, so nothing here fails it.
 pub(crate) fn save_newest(data_dir: &Path, aside: &Path) -> ReplacedStore {
     for older in directories(data_dir).unwrap_or_default() {
@@ -148,20 +164,13 @@ fn try_save(data_dir: &Path, aside: &Path) -> Result<ReplacedStore, Error> {
         Err(Error::Store(raft::OpenError::Corrupt { detail, .. })) => return keep(aside, damaged(&detail), None),
         read => read?,
     };
-    let Archive { header, files, state, .. } = match archive_of(aside, &store) {
+    let archive = match archive_of(aside, &store.owner, store.state.clone()) {
         Err(Error::NoKeys(_)) => return keep(aside, "the keys of its cluster are missing".to_owned(), None),
         archive => archive?,
     };
     let others = unsaved_files(aside)?;
 
-    let snapshots = snapshot_directory(data_dir, None);
-    let saved = directory::save(
-        &snapshots,
-        directory::REPLACED,
-        &SnapshotContents { header, files, state },
-        &SaveHandle::default(),
-    )?;
-    let snapshot = snapshots.join(saved.name);
+    let snapshot = save_archive(data_dir, archive)?;
     if let Some(damage) = damage {
         return keep(aside, damaged(&damage), Some(snapshot));
     }
@@ -231,29 +240,29 @@ pub fn open(directory: &Path) -> Result<Archive, Error> {
     if !has_store(directory) {
         return Err(Error::NoOldStore(directory.clone()));
     }
-    archive_of(directory, &offline::salvage(&store_in(directory))?)
+    let store = offline::salvage(&store_in(directory))?;
+    archive_of(directory, &store.owner, store.state)
 }
 
 /// Everything in the log counts, as in a reset. The time is that at which the store was moved aside.
-fn archive_of(directory: &Path, store: &OfflineStore) -> Result<Archive, Error> {
-    let cluster = store.owner.cluster.ok_or_else(|| Error::NoOldStore(directory.to_owned()))?;
-    let server = keys_of(&store_in(directory), &store.owner).ok_or_else(|| Error::NoKeys(directory.to_owned()))?;
+fn archive_of(directory: &Path, owner: &StoreOwner, state: mvcc::Snapshot) -> Result<Archive, Error> {
+    let cluster = owner.cluster.ok_or_else(|| Error::NoOldStore(directory.to_owned()))?;
+    let server = keys_of(&store_in(directory), owner).ok_or_else(|| Error::NoKeys(directory.to_owned()))?;
     let mut files = pki::KeySet::files_in(&server.join("tls"))?;
     let token = server.join(TOKEN);
     files.push((TOKEN.to_owned(), fs::read_to_string(&token).map_err(Error::io(&token))?));
 
-    let StoreTimeline { earlier, start, .. } =
-        StoreTimeline::in_state(cluster, store.owner.earlier.clone(), &store.state);
+    let StoreTimeline { earlier, start, .. } = StoreTimeline::in_state(cluster, owner.earlier.clone(), &state);
     let header = SnapshotHeader {
         created: time_of(directory).unwrap_or(0),
-        revision: store.state.revision().get(),
-        objects: store.state.len() as u64,
+        revision: state.revision().get(),
+        objects: state.len() as u64,
         cluster: Some(cluster),
         earlier,
         start,
         ..SnapshotHeader::default()
     };
-    Ok(Archive { header, files, state: store.state.clone(), omitted: Default::default() })
+    Ok(Archive { header, files, state, omitted: Default::default() })
 }
 
 /// The server's directory with the keys of a store: the one that has the store, or the one that has gone on after its reset.
@@ -266,6 +275,6 @@ fn keys_of(store: &Path, owner: &StoreOwner) -> Option<PathBuf> {
 }
 
 fn continues(server: &Path, owner: &StoreOwner) -> bool {
-    let heir = offline::owner(&server.join("db")).ok().flatten();
-    heir.is_some_and(|heir| heir.cluster.iter().chain(&heir.earlier).any(|id| Some(*id) == owner.cluster))
+    let heir = offline::owner(&server.join("db")).ok().flatten().and_then(|heir| heir.timeline());
+    heir.zip(owner.timeline()).is_some_and(|(heir, own)| matches!(heir.compare(&own), Relation::Same | Relation::Ahead))
 }

@@ -24,7 +24,7 @@ use crate::replaced::{self, ReplacedStore};
 use crate::server_files::read_or_salvage;
 pub use crate::server_files::{SETTINGS, TOKEN};
 use crate::timeline::{self, ReplacedCluster, StoreTimeline, TimelineStart};
-use crate::{mounted, rehearsal, revision};
+use crate::{mounted, rehearsal, revision, revocations};
 
 /// The directory in a restored server's directory with the settings, keys and IDs of the replaced one, until the first start.
 pub const BEFORE_RESTORE: &str = "before-restore";
@@ -85,11 +85,9 @@ pub fn restore(
 
     mounted::resume(data_dir)?;
     let server = data_dir.join("server");
+    revocations::keep_those_of_store(&mut archive, data_dir);
     // Locks the old store until the end.
     let held = lock_for_move(&server)?;
-    if pki::KeySet::keep_revocations(&mut archive.files, &pki::KeySet::files_in(&server.join("tls"))?)? {
-        done("kept the later revocation of the administrator's kubeconfigs".to_owned());
-    }
 
     let new = data_dir.join("server.new");
     remove_directory(&new)?;

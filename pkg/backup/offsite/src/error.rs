@@ -4,9 +4,9 @@ use std::time::Duration;
 use backup::ArchiveError;
 use component_base::manual::ManualPage;
 use jiff::Timestamp;
+use timeline::TimelineId;
 
 use crate::DiskAddress;
-use crate::timeline_id::TimelineId;
 use crate::transport::TemporaryFault;
 use crate::versions::EmptiedFolder;
 

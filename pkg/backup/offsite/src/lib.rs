@@ -39,7 +39,6 @@ mod settings;
 mod signals;
 mod snapshots;
 mod survey;
-mod timeline_id;
 pub mod timelines;
 mod transport;
 mod upload;

@@ -59,7 +59,7 @@ impl BackupTimelines {
     pub fn branches(&self) -> impl Iterator<Item = &BackupTimeline> {
         self.all().iter().filter(|timeline| {
             let parent = timeline.earlier.first().and_then(|id| self.get(*id));
-            parent.is_some_and(|parent| !parent.is_dropped && !timeline.ends(parent, true))
+            parent.is_some_and(|parent| !parent.is_dropped && !timeline.ends(parent))
         })
     }
 }

@@ -11,6 +11,7 @@ use apimachinery::stored_time::credible;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use timeline::{Relation, Timeline};
 
 use crate::backup_objects::BackupOccasion;
 use crate::counter::CopyCounter;
@@ -51,6 +52,11 @@ impl TimelineLabel {
     /// The timeline that a restore of this cluster's snapshot would begin. It has no ID yet.
     pub fn restored_from(id: Option<u64>, earlier: &[u64]) -> Self {
         Self::new(None, &[id.as_slice(), earlier].concat())
+    }
+
+    fn timeline(&self) -> Timeline {
+        let number = |id: &String| u64::from_str_radix(id, 16).unwrap_or_default();
+        Timeline::new(number(&self.id), &Vec::from_iter(self.earlier.iter().map(number)))
     }
 
     fn ids(&self) -> impl Iterator<Item = &String> {
@@ -176,7 +182,7 @@ impl TimelineView {
         if is_aside && !self.own.includes(&timeline.id) {
             return BackupOrigin::Dropped;
         }
-        if !timeline.ids().any(|id| self.own.includes(id)) {
+        if !timeline.timeline().is_related_to(&self.own.timeline()) {
             return BackupOrigin::Foreign;
         }
 
@@ -193,7 +199,9 @@ impl TimelineView {
             !self.dropped.contains(id)
                 && spans.get(id).zip(spans.get(&timeline.id)).is_some_and(|(theirs, own)| is_beside(theirs.1, own.0))
         };
-        self.branches.contains(&timeline.id) || timeline.earlier.iter().any(|id| *id == self.own.id || went_on(id))
+        self.branches.contains(&timeline.id)
+            || timeline.timeline().compare(&self.own.timeline()) == Relation::Ahead
+            || timeline.earlier.iter().any(went_on)
     }
 
     /// Whether this cluster or an ancestor stood in the timeline's place by then. The time of a restore counts only

@@ -35,6 +35,12 @@ impl ServerList {
         self.members.iter().filter(|member| member.voter).count() / 2 + 1
     }
 
+    /// Whether the other servers have a quorum without the one that responds.
+    pub fn works_without_own(&self) -> bool {
+        let others = self.members.iter().filter(|member| member.id != self.answered_by);
+        others.filter(|member| member.voter && member.reachable).count() >= self.quorum()
+    }
+
     /// A leader without a quorum is none.
     pub fn has_leader(&self) -> bool {
         self.members.iter().any(|member| member.leader)

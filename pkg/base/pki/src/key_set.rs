@@ -249,25 +249,31 @@ impl KeySet {
         self.put(GENERATION, format!("{}\n", self.generation().max(least)));
     }
 
-    /// Makes the `files` of a snapshot refuse the administrator's certificates that the `later` files refuse. Returns
-    /// whether that has changed them. The files of another cluster change nothing.
+    /// Gives the `files` of a snapshot the CAs, the keys for ServiceAccount tokens and the administrator's epoch of the `later`
+    /// ones, so that they accept nothing that was revoked in between. Returns whether that has changed any. The files of another
+    /// cluster, and earlier ones, change nothing.
     pub fn keep_revocations(files: &mut Vec<(String, String)>, later: &[(String, String)]) -> Result<bool, Error> {
-        let [mut own, later] = [files.as_slice(), later].map(|files| Self(files.iter().cloned().collect()));
+        let [own, mut later] = [files.as_slice(), later].map(|files| Self(files.iter().cloned().collect()));
         let Some(authority) = own.trusted(CaRole::Client).into_iter().next() else { return Ok(false) };
-        let is_trusted = later.trusted(CaRole::Client).contains(&authority);
-        let has_successor = later.chain(CaRole::Client).iter().any(|cert| is_signed_by(cert, &authority));
-
-        own.raise_generation(later.generation());
-        if is_trusted && later.admin_epoch() > own.admin_epoch() {
-            own.put(ADMIN_EPOCH, later.admin_epoch().to_owned());
-        } else if has_successor && !is_trusted {
-            own = own.after(Self::revoke_admin)?;
-        } else {
+        let is_related = later.trusted(CaRole::Client).contains(&authority)
+            || later.chain(CaRole::Client).iter().any(|cert| is_signed_by(cert, &authority));
+        if !is_related || later.generation() <= own.generation() {
             return Ok(false);
         }
 
-        *files = own.0.into_iter().collect();
-        Ok(true)
+        later.service_keys()?;
+        CaRole::ALL.into_iter().try_for_each(|ca| later.authority(ca).map(drop))?;
+        if own.admin_epoch() > later.admin_epoch() {
+            later.put(ADMIN_EPOCH, own.admin_epoch().to_owned());
+        }
+
+        // The snapshot's Secrets need its own keys.
+        let is_replaced = |name: &str| Self::names().any(|it| it == name) && ![SECRETS, NEXT_SECRETS].contains(&name);
+        files.retain(|(name, _)| !is_replaced(name));
+        files.extend(
+            later.0.iter().filter(|(name, _)| is_replaced(name)).map(|(name, text)| (name.clone(), text.clone())),
+        );
+        Ok(Self::names().any(|name| is_replaced(&name) && name != GENERATION && own.text(&name) != later.text(&name)))
     }
 
     /// The shared files in a server's directory of keys, which may be damaged or missing.

@@ -14,7 +14,8 @@ use crate::file::{private_dir, read_private};
 /// A parsed token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// The SHA-256 of the CA file in hex. `None` for a short token, which is only the secret and trusts any server.
+    /// The SHA-256 of the CA file in hex. `None` for a short token, which is only the secret. It trusts a server that proves
+    /// that it knows it.
     pub ca_hash: Option<String>,
     /// `server` or `node`; empty in a bootstrap token.
     pub user: String,
@@ -50,6 +51,11 @@ impl JoinToken {
             return Err(Error::Token("user or secret is empty"));
         }
         Ok(Self { ca_hash, user: user.to_owned(), secret: secret.to_owned() })
+    }
+
+    /// Whether it may let in a server. A short token does not tell, unless it is a bootstrap token.
+    pub fn may_be_for_servers(&self) -> bool {
+        self.user == "server" && split_bootstrap(&self.secret).is_none()
     }
 
     /// The value of another setting, for a message. Somebody may have put a token there by mistake.

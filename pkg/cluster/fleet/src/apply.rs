@@ -268,6 +268,9 @@ impl<'a> ApplyRun<'a> {
         }
         let doing = if first.is_empty() || joins { "restarting" } else { "restarting with a new token" };
         self.fleet.tell(machine, if facts.role.is_empty() { "installing" } else { doing });
+        if *action == MachineAction::Found {
+            first.insert("cluster-init".to_owned(), json!(true));
+        }
         // No pod must arrive before the taints do.
         if (joins || *action == MachineAction::Found) && !machine.taints.is_empty() {
             first.insert("node-taint".to_owned(), machine.taints.iter().map(|(text, _)| json!(text)).collect());

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::release::{Release, TooOld};
+use timeline::{Timeline, TimelineId};
 
 use crate::file::Machine;
 use crate::places::ServiceSettings;
@@ -17,9 +18,8 @@ pub(crate) const CHANGING: &str = "changing";
 #[derive(Clone, Debug, Default)]
 pub struct StoreIds {
     pub member: u64,
-    pub cluster: u64,
-    /// The cluster's IDs before restores and resets. A store may know only some of them, or none.
-    pub earlier: Vec<u64>,
+    /// A store may know only some of the ancestors, or none.
+    pub timeline: Timeline,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ pub(crate) struct StoreFacts {
     /// `None` if they cannot be read; the server's start then says why.
     pub ids: Option<StoreIds>,
     /// The cluster of the data that this machine has set aside.
-    pub replaced: Option<u64>,
+    pub replaced: Option<TimelineId>,
     /// The digest of the servers' CA.
     pub authority: String,
     /// It is restored, and has not run since.
@@ -79,7 +79,7 @@ impl MachineFacts {
         let get = |key: &str| find(key).unwrap_or_default();
         let store = find("store").map(|marker| StoreFacts {
             ids: (program.store_ids)(&marker),
-            replaced: (program.store_ids)(&get("replaced")).map(|ids| ids.cluster),
+            replaced: (program.store_ids)(&get("replaced")).map(|ids| ids.timeline.id),
             authority: get("authority"),
             is_new_restore: values.contains_key("restored"),
         });

@@ -13,8 +13,8 @@ use crate::{BinaryInfo, Error};
 pub const TEMPLATE: &str = include_str!("template.yaml");
 
 /// Settings with which `apply` joins machines, or which would undo its work.
-const RESERVED: [&str; 7] =
-    ["server", "token", "token-file", "cluster-init", "cluster-reset", "cluster-reset-restore-path", "resync"];
+const RESERVED: [&str; 6] =
+    ["server", "token", "token-file", "cluster-init", "cluster-reset", "cluster-reset-restore-path"];
 
 pub struct ClusterFile {
     /// One for each architecture.

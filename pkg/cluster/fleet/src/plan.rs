@@ -184,7 +184,7 @@ pub(crate) fn steps<'a>(
     match timelines::current_cluster(&found) {
         Ok(current) => {
             let is_outdated =
-                |step: &&mut PlanStep<'_>| step.store_ids().is_some_and(|ids| Some(ids.cluster) != current);
+                |step: &&mut PlanStep<'_>| step.store_ids().is_some_and(|ids| Some(ids.timeline.id.0) != current);
             steps.iter_mut().filter(is_outdated).for_each(|step| step.action = MachineAction::Rejoin);
         }
         Err(doubt) => problems.push(doubt),
@@ -246,7 +246,7 @@ mod tests {
 
     fn store(cluster: u64, earlier: &[u64]) -> Option<StoreFacts> {
         Some(StoreFacts {
-            ids: Some(StoreIds { member: 1, cluster, earlier: earlier.to_vec() }),
+            ids: Some(StoreIds { member: 1, timeline: timeline::Timeline::new(cluster, earlier) }),
             ..StoreFacts::default()
         })
     }

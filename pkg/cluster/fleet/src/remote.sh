@@ -199,8 +199,7 @@ put_token() { put "$token_file" "$1" && printf '%s' "$token_file"; }
 
 stop() { [ -z "$role" ] || systemctl stop "$unit.service"; }
 
-# set_aside DATA_DIR: moves the data of a server away and prints its new place. The server can then join like a new one, and unlike
-# with the setting resync, nothing stays that could move data at a later start.
+# set_aside DATA_DIR: moves the data of a server away and prints its new place. The server can then join like a new one.
 set_aside() {
     stop
     if [ -e "$1/server" ]; then
@@ -214,9 +213,9 @@ set_aside() {
     fi
 }
 
-# The machine works. It needs neither a token nor its first taints again.
+# The machine works. It needs no token, no order to create a cluster, and not its first taints again.
 finish() {
-    [ ! -e "$joining" ] || put "$joining" "$(grep -E '^(server|cluster-init): ' "$joining" || true)"
+    [ ! -e "$joining" ] || put "$joining" "$(grep -E '^(server: |cluster-init: null)' "$joining" || true)"
     rm -f "$token_file" "$pending"
     unstage
 }

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use timeline::{Relation, Timeline, TimelineId};
+
 use crate::facts::{MachineFacts, StoreFacts};
 use crate::file::Machine;
 
@@ -15,19 +17,23 @@ type Found<'a> = (&'a Machine, &'a MachineFacts);
 #[derive(Default)]
 struct ServersOfCluster<'a> {
     servers: Vec<Found<'a>>,
-    earlier: BTreeSet<u64>,
-    replaced: BTreeSet<u64>,
+    /// With as many ancestors as any of them knows.
+    timeline: Timeline,
+    replaced: BTreeSet<TimelineId>,
     authorities: BTreeSet<&'a str>,
     is_new_restore: bool,
 }
 
 impl ServersOfCluster<'_> {
-    /// Whether this side came directly after the one with that ID. Two restores of one snapshot have the same earlier IDs, so only
+    /// Whether this side came directly after the other. Two restores of one snapshot have the same earlier IDs, so only
     /// the data that was set aside orders them. That data proves nothing if the machine has merely moved to another cluster.
-    fn follows(&self, id: u64, other: &Self) -> bool {
-        let is_related = !self.authorities.is_disjoint(&other.authorities)
-            || self.earlier.iter().any(|id| other.earlier.contains(id) || other.replaced.contains(id));
-        self.earlier.contains(&id) || (self.replaced.contains(&id) && (self.is_new_restore || is_related))
+    fn follows(&self, other: &Self) -> bool {
+        let relation = self.timeline.compare(&other.timeline);
+        let is_related = relation != Relation::Unrelated
+            || !self.authorities.is_disjoint(&other.authorities)
+            || self.timeline.ancestors.iter().any(|ancestor| other.replaced.contains(&ancestor.id));
+        relation == Relation::Ahead
+            || (self.replaced.contains(&other.timeline.id) && (self.is_new_restore || is_related))
     }
 }
 
@@ -39,9 +45,11 @@ fn sides<'a>(found: &[Found<'a>]) -> BTreeMap<u64, ServersOfCluster<'a>> {
     let mut sides: BTreeMap<u64, ServersOfCluster<'a>> = BTreeMap::new();
     for &(machine, facts) in found {
         let Some(store @ StoreFacts { ids: Some(ids), .. }) = &facts.store else { continue };
-        let side = sides.entry(ids.cluster).or_default();
+        let side = sides.entry(ids.timeline.id.0).or_default();
         side.servers.push((machine, facts));
-        side.earlier.extend(&ids.earlier);
+        if ids.timeline.ancestors.len() >= side.timeline.ancestors.len() {
+            side.timeline.clone_from(&ids.timeline);
+        }
         side.replaced.extend(store.replaced);
         side.authorities.extend(Some(store.authority.as_str()).filter(|digest| !digest.is_empty()));
         side.is_new_restore |= store.is_new_restore;
@@ -54,9 +62,7 @@ fn predecessors(sides: &BTreeMap<u64, ServersOfCluster<'_>>, of: u64) -> BTreeSe
     let mut found = BTreeSet::from([of]);
     let mut left = vec![of];
     while let Some(side) = left.pop().and_then(|id| sides.get(&id)) {
-        left.extend(
-            sides.iter().filter(|(id, other)| side.follows(**id, other) && found.insert(**id)).map(|(id, _)| id),
-        );
+        left.extend(sides.iter().filter(|(id, other)| side.follows(other) && found.insert(**id)).map(|(id, _)| id));
     }
     found.remove(&of);
     found
@@ -105,7 +111,8 @@ mod tests {
 
     /// A stopped server with its cluster's ID, the earlier IDs, and the ID of the data that it has set aside.
     fn server(cluster: u64, earlier: &[u64], replaced: Option<u64>) -> MachineFacts {
-        let ids = Some(StoreIds { member: 1, cluster, earlier: earlier.to_vec() });
+        let ids = Some(StoreIds { member: 1, timeline: Timeline::new(cluster, earlier) });
+        let replaced = replaced.map(TimelineId);
         MachineFacts { store: Some(StoreFacts { ids, replaced, ..StoreFacts::default() }), ..MachineFacts::default() }
     }
 

@@ -7,7 +7,7 @@ use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, JOIN_SETTINGS_PATH, SERVERS_
 use client::balanced::server_address;
 use client::{Client, ServerBalancer, ServerList, raw};
 use futures::future::BoxFuture;
-use pki::JoinToken;
+use pki::{JoinToken, TokenChallenge};
 use serde_json::Value;
 
 use crate::error::{Error, ServerProblem, TokenProblem};
@@ -47,7 +47,7 @@ pub struct ClusterClient {
 
 impl ClusterClient {
     /// Gets the certificate of the servers' CA from the server at `url` and checks it against the hash in the
-    /// token. The list of servers is kept in `servers_file`.
+    /// token. For a short token, the server has to prove that it knows it. The list of servers is kept in `servers_file`.
     pub fn find<'a>(url: &'a str, token: &'a str, servers_file: Option<PathBuf>) -> BoxFuture<'a, Result<Self, Error>> {
         Box::pin(async move {
             let address = address_in(url)?;
@@ -67,11 +67,8 @@ impl ClusterClient {
                         TokenProblem::NotThisServer { url: url.to_owned(), expected: expected.clone(), found };
                     return Err(Error::Token(problem));
                 }
-                None if client::should_log(("unverified CA", &found)) => tracing::warn!(
-                    ca_sha256 = found,
-                    "the token has no CA hash, so the server's identity is not verified; use a full token (K10…)"
-                ),
-                _ => {}
+                Some(_) => {}
+                None => demand_proof(&unverified, url, &token, &ca_pem).await?,
             }
             Ok(Self { servers, roots: roots_of(&ca_pem)?, ca_pem, url: url.to_owned(), token: Some(token) })
         })
@@ -222,12 +219,17 @@ impl ClusterClient {
                     ..
                 }) => {
                     if client::should_log(("cluster to join", std::mem::discriminant(&problem))) {
-                        tracing::warn!(
-                            url,
-                            %problem,
-                            "waiting until the cluster has a quorum and can take this server; if this lasts, \
-                             `coracle status` on a running server names the remedy"
-                        );
+                        let advice = match problem {
+                            ServerProblem::Unreachable(_) => {
+                                "waiting for the cluster; only if this is the first server of a new one, start it once \
+                                 with --cluster-init"
+                            }
+                            _ => {
+                                "waiting until the cluster has a quorum and can take this server; if this lasts, \
+                                 `coracle status` on a running server names the remedy"
+                            }
+                        };
+                        tracing::warn!(url, %problem, "{advice}");
                     }
                     Ok(false)
                 }
@@ -245,6 +247,20 @@ impl ClusterClient {
     /// Describes a failed request to this cluster.
     pub fn explain(&self, error: &kube::Error) -> Error {
         explain(&self.url, error)
+    }
+}
+
+/// Fails unless a server with the CA `ca_pem` knows the token. The token itself stays here.
+async fn demand_proof(unverified: &Client, url: &str, token: &JoinToken, ca_pem: &str) -> Result<(), Error> {
+    let challenge = TokenChallenge::new(&token.secret, ca_pem)?;
+    let ask = async || {
+        let request = http::Request::get(AUTHORITY_PATH).header(TokenChallenge::HEADER, challenge.to_string());
+        client::request::<()>(unverified, request.body(Vec::new()).map_err(kube::Error::HttpError)?).text().await
+    };
+    match retry_while_starting(url, ask).await {
+        Ok(answer) if challenge.is_answered_by(&answer, &token.secret, ca_pem) => Ok(()),
+        Ok(_) => Err(Error::Token(TokenProblem::Unproven(url.to_owned()))),
+        Err(error) => Err(explain(url, &error)),
     }
 }
 

@@ -191,7 +191,7 @@ mod tests {
         let response = json!({
             "clusterCidr": "10.42.0.0/16", "serviceCidr": "10.43.0.0/16", "clusterDns": "10.43.0.10",
             "clusterDomain": "cluster.local", "flannelBackend": "vxlan", "clientCa": "pem", "serverCa": server_ca,
-            "version": "v1.37.0", "time": 1, "voters": 1, "hasApplications": false,
+            "version": "v1.37.0", "time": 1, "voters": 1,
             "lineage": { "cluster": cluster, "earlier": [], "members": [] },
         });
         serde_json::from_value(response).expect("a response")

@@ -116,6 +116,11 @@ pub enum TokenProblem {
     NotThisMachine,
     #[error("the cluster of --server {0} does not know it; it may have expired or been replaced")]
     Unknown(String),
+    #[error(
+        "--server {0} does not prove that it knows this token, so it did not get it. Check the address. A server of release \
+         0.6 needs the full token (K10…) from its server/token"
+    )]
+    Unproven(String),
     #[error("it has no CA hash, so it cannot vouch for another CA; use a full token (K10…)")]
     NoHash,
     #[error("it is for a CA that the cluster has retired, and only a new token brings that CA back")]

@@ -7,15 +7,12 @@
 
 pub mod copied_server;
 pub mod departure;
-pub mod former_tokens;
-pub mod giving_way;
 mod joining_server;
 pub mod members;
 mod quorum;
 pub mod reset;
 mod server_directory;
 mod start_error;
-pub mod unused;
 
 pub use joining_server::{JoiningServer, RequestMembership, ServerAdmission};
 pub use members::{Error, Members};

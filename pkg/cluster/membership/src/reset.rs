@@ -12,16 +12,13 @@ use component_base::cleanup::remove_tree;
 use component_base::clock::{Clock as _, SystemClock};
 use join::protocol::{ClusterInfoResponse, ClusterTimeline, SharedSettings, settings};
 use raft::offline::{self, StoreOwner};
+use timeline::Relation;
+use tokio::time::timeout;
 
-use crate::departure::{self, Departure};
-use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
-use crate::unused::StoreContents;
 
 /// How long the cluster may take to identify itself. A start does not depend on it.
 const TIMELINE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same with `--resync`, which does nothing without the answer. A server that was just restored may be busy.
-const RESYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks at a normal start what an earlier reset or restore has left in the data directory. `own` are this server's
 /// settings, of which the flag `exempt` may differ from the snapshot's.
@@ -69,7 +66,7 @@ pub fn forget_snapshot_settings(data_dir: &Path) {
     }
 }
 
-pub(crate) fn remove_file(file: &Path) -> Result<(), StartError> {
+fn remove_file(file: &Path) -> Result<(), StartError> {
     match std::fs::remove_file(file) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StartError::file(file, error)),
         _ => Ok(()),
@@ -81,113 +78,75 @@ pub fn describe_aside(aside: Option<&ReplacedStore>) -> String {
     aside.map(|aside| format!("; {aside}")).unwrap_or_default()
 }
 
-/// Compares this server's data, if it has any, with the cluster at `url`. Data that does not belong there is an error, or is
-/// moved aside with `resync` or if it is unused, so that the server joins again. If nobody or a stranger answers, the start
-/// continues: the server's own cluster may need it for a quorum.
+/// Fails if this server's data does not belong to the cluster of `--server`, which gives the `info`. If nobody or a stranger
+/// answers, the start continues: the server's own cluster may need it for a quorum.
 pub async fn check_timeline(
     data_dir: &Path,
-    resync: bool,
-    (url, token): (&str, &str),
+    token: &str,
     info: impl Future<Output = Result<ClusterInfoResponse, join::Error>>,
     missed_rotation: impl Future<Output = bool>,
 ) -> Result<(), StartError> {
-    if !ServerDirectory::of(data_dir).has_joined() {
-        return Ok(());
-    }
-    let Some(own) = offline::owner(&data_dir.join("server/db"))? else { return Ok(()) };
-    let limit = if resync { RESYNC_TIMEOUT } else { TIMELINE_TIMEOUT };
+    let db = data_dir.join("server/db");
+    let Some(own) = offline::owner(&db)? else { return Ok(()) };
     let (answer, missed_rotation) =
-        tokio::join!(tokio::time::timeout(limit, info), tokio::time::timeout(limit, missed_rotation));
-    let missed_rotation = missed_rotation.unwrap_or(false);
-    let answer = match answer {
+        tokio::join!(timeout(TIMELINE_TIMEOUT, info), timeout(TIMELINE_TIMEOUT, missed_rotation));
+    let cluster = match answer {
+        Ok(Ok(info)) => info.timeline,
         Ok(Err(error)) if error.is_too_old() => return Err(error.into()),
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err("no answer in time".to_owned()),
-    };
-    let ClusterInfoResponse { timeline: cluster, has_applications, .. } = match answer {
-        Ok(info) => info,
-        Err(_) if missed_rotation => return Err(StartError::MissedRotation),
-        Err(error) => {
-            tracing::info!(error, "cannot compare this server's data with the cluster of --server; starting with it");
-            return Ok(());
+        Ok(Err(error)) => {
+            tracing::info!(%error, "cannot compare this server's data with the cluster of --server");
+            ClusterTimeline::default()
         }
+        Err(_) => ClusterTimeline::default(),
     };
-    let outdated =
-        missed_rotation.then_some("the cluster's certificate authorities were replaced while this server was away");
-    let Some(reason) = why_not_a_member(&own, &cluster).or(outdated) else { return Ok(()) };
 
-    let is_stranger = !departure::are_related(&own, &cluster);
-    let contents = if is_stranger { StoreContents::read(data_dir).await } else { None };
-    let names_cluster = pki::JoinToken::parse(token)?.ca_hash.is_some();
-    let peers = contents.as_ref().map_or(&[][..], |contents| &contents.peers);
-    let departure = Departure {
-        own: &own,
-        has_applications: contents.as_ref().is_none_or(|contents| contents.has_applications),
-        destination: &cluster,
-        destination_has_applications: has_applications,
-        is_chosen: resync && names_cluster && departure::is_distinct(data_dir, peers, url, token)?,
-    };
-    let is_unused = contents.is_some_and(|contents| contents.is_unused);
-    let aside = match plan_start(departure, StartRequest { resync, names_cluster, is_unused }) {
-        StartPlan::Refuse => {
-            if own.cluster.is_some_and(|id| cluster.earlier.contains(&id)) {
-                offline::record_verdict(&data_dir.join("server/db"), &raft::Verdict::Replaced)?;
-            }
-            return Err(StartError::ForeignData(reason));
+    match standing(&own, &cluster, pki::JoinToken::parse(token)?.ca_hash.is_some()) {
+        Standing::Replaced => {
+            offline::record_verdict(&db, &raft::Verdict::Replaced)?;
+            Err(StartError::Outdated(raft::Verdict::Replaced))
         }
-        StartPlan::KeepData(why) => {
-            tracing::warn!(url, "starting with this server's own data, and not joining the cluster of --server: {why}");
-            return Ok(());
+        Standing::Removed => Err(StartError::Removed),
+        Standing::Foreign => Err(StartError::ForeignData),
+        _ if missed_rotation == Ok(true) => Err(StartError::MissedRotation),
+        Standing::Apart => {
+            tracing::warn!(
+                "starting with this server's own data, because --server leads to another or an older cluster"
+            );
+            Ok(())
         }
-        StartPlan::Join => set_aside(data_dir)?,
-    };
-    tracing::warn!(reason, "joining again{}", describe_aside(Some(&aside)));
-    Ok(())
+        Standing::Member => Ok(()),
+    }
 }
 
-pub(crate) fn set_aside(data_dir: &Path) -> Result<ReplacedStore, StartError> {
+/// Turns a stopped server's store and keys into a snapshot, so that it can join again.
+pub fn set_aside(data_dir: &Path) -> Result<ReplacedStore, StartError> {
     Ok(restore::set_aside(data_dir, SystemClock.wall().as_secs())?)
 }
 
-#[derive(Clone, Copy)]
-struct StartRequest {
-    resync: bool,
-    /// The token has the hash of that cluster's CA. With a short one, whoever has the address can answer.
-    names_cluster: bool,
-    is_unused: bool,
-}
-
-/// What a server does that is no member of the cluster of `--server`.
+/// What a server with data is to the cluster of its `--server`.
 #[derive(Debug, PartialEq, Eq)]
-enum StartPlan {
-    Join,
-    /// It starts as a member of its own cluster, for this reason.
-    KeepData(String),
-    Refuse,
+enum Standing {
+    /// Nothing speaks against it.
+    Member,
+    Removed,
+    Replaced,
+    /// The settings mean that cluster, but the data is of another one.
+    Foreign,
+    /// That cluster only has the address.
+    Apart,
 }
 
-fn plan_start(departure: Departure<'_>, request: StartRequest) -> StartPlan {
-    let is_stranger = !departure::are_related(departure.own, departure.destination);
-    match departure.check() {
-        Err(error) => StartPlan::KeepData(error.to_string()),
-        Ok(()) if request.resync || request.is_unused => StartPlan::Join,
-        Ok(()) if is_stranger && !request.names_cluster => StartPlan::KeepData("that is another cluster".to_owned()),
-        Ok(()) => StartPlan::Refuse,
+/// `is_named` says that the token has the hash of that cluster's CA.
+fn standing(own: &StoreOwner, cluster: &ClusterTimeline, is_named: bool) -> Standing {
+    let is_removed = !cluster.members.is_empty() && !cluster.members.contains(&own.member);
+    match own.timeline().zip(cluster.timeline()).map(|(own, cluster)| own.compare(&cluster)) {
+        Some(Relation::Same) if is_removed => Standing::Removed,
+        Some(Relation::Same) | None => Standing::Member,
+        Some(Relation::Behind) => Standing::Replaced,
+        Some(Relation::Forked) => Standing::Foreign,
+        Some(Relation::Unrelated) if is_named => Standing::Foreign,
+        Some(Relation::Unrelated | Relation::Ahead) => Standing::Apart,
     }
-}
-
-/// Why a server with this data is no member of the cluster.
-fn why_not_a_member(own: &StoreOwner, cluster: &ClusterTimeline) -> Option<&'static str> {
-    let ours = own.cluster?;
-    let theirs = cluster.cluster?;
-    if cluster.earlier.contains(&ours) {
-        return Some("this server's data is from before its cluster was reset or restored");
-    }
-    if ours != theirs {
-        return Some("this server's data belongs to another cluster than that of --server");
-    }
-    let removed = !cluster.members.is_empty() && !cluster.members.contains(&own.member);
-    removed.then_some("this server was removed from its cluster")
 }
 
 #[cfg(test)]
@@ -195,57 +154,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_is_no_member_is_told_why() {
-        let own = StoreOwner { member: 1, cluster: Some(7), earlier: Vec::new() };
-        let timeline = |cluster, earlier: &[u64], members: &[u64]| ClusterTimeline {
+    fn a_server_starts_unless_its_own_cluster_or_its_token_speaks_against_it() {
+        let own = StoreOwner { member: 1, cluster: Some(7), earlier: vec![6] };
+        let cluster = |cluster, earlier: &[u64], members: &[u64]| ClusterTimeline {
             cluster,
             earlier: earlier.to_vec(),
             members: members.to_vec(),
         };
-        let cases = [
-            (timeline(Some(7), &[6], &[1, 2]), None),
-            (timeline(Some(7), &[], &[]), None),
-            (timeline(None, &[], &[]), None),
-            (timeline(Some(9), &[8, 7], &[2]), Some("reset or restored")),
-            (timeline(Some(9), &[8], &[2]), Some("another cluster")),
-            (timeline(Some(7), &[], &[2, 3]), Some("removed")),
-        ];
-        for (cluster, expected) in cases {
-            let reason = why_not_a_member(&own, &cluster);
-            assert!(reason.is_some() == expected.is_some(), "{cluster:?}: {reason:?}");
-            assert!(reason.unwrap_or_default().contains(expected.unwrap_or_default()), "{cluster:?}: {reason:?}");
+        for (cluster, is_named, expected) in [
+            (cluster(Some(7), &[6], &[1, 2]), true, Standing::Member),
+            (cluster(Some(7), &[], &[]), true, Standing::Member),
+            (cluster(None, &[], &[]), true, Standing::Member),
+            (cluster(Some(7), &[6], &[2, 3]), false, Standing::Removed),
+            (cluster(Some(9), &[8, 7], &[2]), false, Standing::Replaced),
+            (cluster(Some(9), &[6], &[2]), false, Standing::Foreign),
+            (cluster(Some(9), &[8], &[2]), true, Standing::Foreign),
+            (cluster(Some(9), &[8], &[2]), false, Standing::Apart),
+            (cluster(Some(6), &[], &[2]), true, Standing::Apart),
+        ] {
+            assert_eq!(standing(&own, &cluster, is_named), expected, "{cluster:?}");
         }
-        let joining = StoreOwner { cluster: None, ..own };
-        assert_eq!(why_not_a_member(&joining, &timeline(Some(9), &[], &[2])), None);
-    }
-
-    #[test]
-    fn a_server_with_applications_starts_whoever_has_the_address() {
-        let own = StoreOwner { member: 1, cluster: Some(7), earlier: vec![6] };
-        let plan = |id, earlier: &[u64], destination_has_applications, request| {
-            let destination =
-                &ClusterTimeline { cluster: Some(id), earlier: earlier.to_vec(), ..ClusterTimeline::default() };
-            let departure = Departure {
-                own: &own,
-                has_applications: true,
-                destination,
-                destination_has_applications,
-                is_chosen: false,
-            };
-            plan_start(departure, request)
-        };
-        let usual = StartRequest { resync: false, names_cluster: false, is_unused: false };
-        let [named, resync] = [StartRequest { names_cluster: true, ..usual }, StartRequest { resync: true, ..usual }];
-
-        for request in [usual, named, resync] {
-            assert!(matches!(plan(9, &[], false, request), StartPlan::KeepData(_)), "an empty cluster");
-            assert!(matches!(plan(6, &[], true, request), StartPlan::KeepData(_)), "an older timeline");
-        }
-        assert!(matches!(plan(9, &[], true, usual), StartPlan::KeepData(_)), "a used stranger");
-        assert_eq!(plan(9, &[], true, named), StartPlan::Refuse);
-        assert_eq!(plan(9, &[], true, resync), StartPlan::Join);
-        assert_eq!(plan(8, &[7, 6], true, usual), StartPlan::Refuse, "a newer timeline");
-        assert_eq!(plan(8, &[7, 6], false, resync), StartPlan::Join);
     }
 
     #[test]

@@ -103,14 +103,6 @@ impl ServerDirectory {
         Ok(())
     }
 
-    /// Removes what an interrupted join has written.
-    pub fn discard_interrupted_join(&self) -> Result<(), StartError> {
-        match self.is_joining() {
-            true => self.clear().map_err(|cause| StartError::file(&self.0, cause)),
-            false => Ok(()),
-        }
-    }
-
     /// Creates the directory of a join with the files that `fill` writes, or no directory if that fails.
     pub(crate) fn create(&self, fill: impl FnOnce(&Path) -> Result<(), StartError>) -> Result<(), StartError> {
         let draft = self.draft();

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use raft::Verdict;
 use storage::StorageError;
 
-const REJOIN: &str =
-    "`coracle machine rejoin`, or starting the server once with --resync, sets its data aside and joins again";
+const REJOIN: &str = "`coracle machine rejoin` sets its data aside and joins again";
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -26,9 +25,8 @@ pub enum StartError {
          server/token of another server; {REJOIN}"
     )]
     MissedRotation,
-    /// The data does not belong to the cluster of `--server`, for this reason.
-    #[error("{0}; {REJOIN}")]
-    ForeignData(&'static str),
+    #[error("this server's data belongs to another cluster than that of --server; {REJOIN}")]
+    ForeignData,
     #[error("a restore was interrupted and has left {}: run it again", .0.display())]
     InterruptedRestore(PathBuf),
     #[error("settings differ from those of the snapshot: {}; leave them out to get the snapshot's", .0.join("; "))]

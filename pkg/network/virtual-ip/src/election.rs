@@ -4,9 +4,10 @@
 //! packets while another server is sound. No quorum is needed:
 //! each side of a partition has a holder, and the one with fewer followers yields when they meet again.
 //!
-//! Servers of another cluster have no part in it. Of two clusters, only one elects a holder; see `precedence`.
+//! Servers of another cluster have no part in it. Of two clusters, the one that serves the addresses keeps them.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use netlink::Mac;
@@ -14,7 +15,6 @@ use reachability::ConnectivityRank;
 use tokio::time::Instant;
 
 use crate::heartbeat::Heartbeat;
-use crate::precedence::{ClusterSummary, ConflictingCluster, Precedence};
 
 /// Between two heartbeats of a server.
 pub const INTERVAL: Duration = Duration::from_millis(200);
@@ -32,6 +32,19 @@ const PATIENCE_WITH_LOSS: Duration = Duration::from_secs(60);
 /// How long a silent server is told from a stranger. Its kernel has dropped the addresses by then.
 const MEMORY: Duration = Duration::from_secs(12);
 const PEERS_MAX: usize = 64;
+/// Tenures that differ by less count as equal, because frames take time.
+const TENURE_MARGIN: Duration = Duration::from_secs(1);
+
+/// Another cluster that wants the same addresses.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ConflictingCluster {
+    /// The addresses of its living servers.
+    pub servers: Vec<IpAddr>,
+    /// Whether this cluster waits, because that one has the addresses.
+    pub has_addresses: bool,
+    /// Only one server of this cluster reports the conflict.
+    pub is_reported_here: bool,
+}
 
 pub struct Election {
     /// What this server tells the others.
@@ -39,7 +52,8 @@ pub struct Election {
     peers: BTreeMap<Mac, (Heartbeat, Instant)>,
     /// The servers of other clusters that want the same addresses.
     strangers: BTreeMap<Mac, (Heartbeat, Instant)>,
-    outranked_since: Option<Instant>,
+    /// Since when this cluster has had the addresses. A failover is no break.
+    served_since: Option<Instant>,
     /// The last holder other than this server.
     predecessor: Option<Mac>,
     /// Before this time, the server has not listened long enough to decide.
@@ -52,12 +66,13 @@ pub struct Election {
 
 impl Election {
     pub fn new(own: Heartbeat, has_others: bool, now: Instant) -> Self {
-        let informed_at = if has_others { now + SILENCE } else { now };
+        // The only server listens for another cluster.
+        let informed_at = now + if has_others { SILENCE } else { INTERVAL * 3 };
         Self {
             own,
             peers: BTreeMap::new(),
             strangers: BTreeMap::new(),
-            outranked_since: None,
+            served_since: None,
             predecessor: None,
             informed_at,
             decided_at: now,
@@ -107,72 +122,64 @@ impl Election {
             || self.fitter_since.is_some_and(|since| now >= since + patience);
         let holder = holder.map(|holder| holder.from);
         self.predecessor = holder.filter(|holder| *holder != self.own.from).or(self.predecessor);
-        self.own.holder = match self.yields_to_other_cluster(now) {
+        let yields = self.yields_to_other_cluster();
+        self.own.holder = match yields {
             true => holder.filter(|holder| *holder != self.own.from),
             false if is_next && is_due => Some(self.own.from),
             false => holder,
         };
+
+        // A server that has just started learns the tenure from the others.
+        let peers = self.peers.values().filter(|(beat, at)| beat.holder.is_some() && now < *at + SILENCE);
+        let known = peers.map(|(beat, at)| at.checked_sub(beat.tenure)).chain([self.served_since]).flatten().min();
+        self.served_since = known.or(self.own.holder.map(|_| now)).filter(|_| !yields);
         true
     }
 
-    /// A cluster yields at once to one that comes before it. Between equals, the one that has the addresses keeps them, also
-    /// while its only server restarts. If both have them, as after a partition, the larger one does.
-    fn yields_to_other_cluster(&mut self, now: Instant) -> bool {
-        if self.strangers_within(MEMORY).any(|beat| self.precedence_over(beat.cluster).yields() == Some(true)) {
-            self.outranked_since = None;
-            return true;
-        }
+    /// Call it while the link is down. A cluster that nobody can reach does not serve.
+    pub fn break_tenure(&mut self) {
+        self.served_since = None;
+    }
 
-        let has_them = self.living().any(|beat| beat.holds() && !beat.defers);
-        let memory = if has_them { SILENCE } else { MEMORY };
-        let claim_of = |cluster: u64| {
-            let servers = || self.strangers_within(memory).filter(move |beat| beat.cluster == cluster);
-            (!servers().any(|beat| beat.defers), servers().count(), cluster)
-        };
-        let own = (has_them, self.living().count(), self.own.cluster);
-        let is_outranked = self
-            .strangers_within(memory)
-            .filter(|beat| self.precedence_over(beat.cluster).yields().is_none())
-            .any(|beat| beat.holder.is_some() && claim_of(beat.cluster) > own);
+    /// Counts a frame, and returns its content.
+    pub fn next_frame(&mut self, now: Instant) -> Heartbeat {
+        self.own.number = self.own.number.wrapping_add(1);
+        Heartbeat { tenure: self.served_since.map_or(Duration::ZERO, |since| now - since), ..self.own }
+    }
 
-        // A new holder needs a moment to notice that the addresses are in use.
-        self.outranked_since = is_outranked.then(|| self.outranked_since.unwrap_or(now));
-        self.outranked_since.is_some_and(|since| !has_them || now >= since + PATIENCE)
+    /// A cluster that serves the addresses keeps them, also while its only server restarts. If two do, as after a partition,
+    /// the one that came later yields.
+    fn yields_to_other_cluster(&self) -> bool {
+        let serves = |beat: &Heartbeat| beat.holds() && !beat.defers;
+        let own_since = self.served_since.filter(|_| self.living().any(serves));
+        let memory = if own_since.is_some() { SILENCE } else { MEMORY };
+        let mut serving = self.strangers.values().filter(|(beat, at)| serves(beat) && self.decided_at < *at + memory);
+        serving.any(|(beat, at)| {
+            let Some(own_since) = own_since else { return true };
+            let own_tenure = at.saturating_duration_since(own_since);
+            // The margins overlap, so that at least one side yields whatever the delays are.
+            match self.own.cluster < beat.cluster {
+                true => own_tenure < beat.tenure + TENURE_MARGIN,
+                false => own_tenure + TENURE_MARGIN / 2 < beat.tenure,
+            }
+        })
     }
 
     fn strangers_within(&self, silence: Duration) -> impl Iterator<Item = &Heartbeat> {
         self.strangers.values().filter(move |(_, at)| self.decided_at < *at + silence).map(|(beat, _)| beat)
     }
 
-    fn precedence_over(&self, cluster: u64) -> Precedence {
-        let theirs = self.strangers_within(MEMORY).filter(|beat| beat.cluster == cluster);
-        Precedence::between(summary_of(self.living()), summary_of(theirs))
-    }
-
-    /// Whether the heartbeat is the first one of a server of another cluster, as far as this server remembers.
-    pub fn is_new_stranger(&self, beat: &Heartbeat) -> bool {
-        self.is_stranger(beat) && self.strangers_within(SILENCE).all(|known| known.from != beat.from)
-    }
-
     fn is_stranger(&self, beat: &Heartbeat) -> bool {
         beat.group == self.own.group && beat.cluster != self.own.cluster
     }
 
-    /// A living cluster that wants the same addresses. Of several, it is one to which this cluster yields.
+    /// A living cluster that wants the same addresses. Of several, it is the one that has them.
     pub fn conflicting_cluster(&self) -> Option<ConflictingCluster> {
-        let clusters = self.strangers_within(SILENCE_WITH_LOSS).map(|beat| beat.cluster);
-        let cluster = clusters.max_by_key(|cluster| self.precedence_over(*cluster).yields())?;
-        let theirs = Vec::from_iter(self.strangers_within(SILENCE_WITH_LOSS).filter(|beat| beat.cluster == cluster));
-        let precedence = self.precedence_over(cluster);
-        let is_first_ready = match precedence {
-            Precedence::Theirs(_) => theirs.iter().any(|beat| beat.fitness.has_api),
-            _ => self.living().any(|beat| beat.fitness.has_api),
-        };
+        let cluster = self.strangers_within(SILENCE_WITH_LOSS).max_by_key(|beat| beat.holds())?.cluster;
+        let theirs = self.strangers_within(SILENCE_WITH_LOSS).filter(|beat| beat.cluster == cluster);
         Some(ConflictingCluster {
-            id: cluster,
-            servers: theirs.iter().map(|beat| beat.addresses[0].or(beat.addresses[1]).unwrap_or(beat.group)).collect(),
-            precedence,
-            is_first_ready,
+            servers: theirs.map(|beat| beat.addresses[0].or(beat.addresses[1]).unwrap_or(beat.group)).collect(),
+            has_addresses: self.yields_to_other_cluster(),
             is_reported_here: self.living().all(|beat| beat.from <= self.own.from),
         })
     }
@@ -215,17 +222,12 @@ fn merit(beat: &Heartbeat) -> impl Ord + use<> {
     (beat.fitness.rank(), beat.fitness.standing)
 }
 
-fn summary_of<'a>(servers: impl Iterator<Item = &'a Heartbeat>) -> ClusterSummary {
-    servers.map(|beat| beat.summary).reduce(ClusterSummary::merge).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
-    use crate::precedence::ClusterUse;
 
     const ALL: &[&[usize]] = &[&[0, 1, 2]];
 
@@ -247,7 +249,7 @@ mod tests {
             for _ in 0..beats {
                 self.1 += INTERVAL;
                 for (side, sender) in sides.iter().flat_map(|side| side.iter().map(move |sender| (side, sender))) {
-                    let beat = self.0[*sender].own;
+                    let beat = self.0[*sender].next_frame(self.1);
                     for receiver in *side {
                         self.0[*receiver].hear(beat, self.1);
                         self.0[*receiver].decide(self.1);
@@ -264,7 +266,7 @@ mod tests {
                 self.1 += INTERVAL;
                 for sender in 0..3 {
                     self.0[sender].decide(self.1);
-                    let beat = self.0[sender].own.next_frame();
+                    let beat = self.0[sender].next_frame(self.1);
                     for receiver in (0..3).filter(|receiver| !random.random_bool(loss([sender, *receiver]))) {
                         self.0[receiver].hear(beat, self.1);
                         self.0[receiver].decide(self.1);
@@ -356,8 +358,9 @@ mod tests {
             let mut link = beside_a_stranger();
             assert_eq!(link.run(ALL, 50), [0]);
             let reported: Vec<_> = link.0.iter().map(|it| it.conflicting_cluster().unwrap()).collect();
-            let reported = Vec::from_iter(reported.iter().map(|it| (it.id, it.servers.len(), it.is_reported_here)));
-            assert_eq!(reported, [(2, 1, false), (2, 1, true), (1, 2, true)]);
+            let reported =
+                Vec::from_iter(reported.iter().map(|it| (it.has_addresses, it.servers.len(), it.is_reported_here)));
+            assert_eq!(reported, [(false, 1, false), (false, 1, true), (true, 2, true)]);
 
             link.0[0].own.fitness.is_leaving = is_orderly;
             link.run(ALL, 1);
@@ -366,44 +369,50 @@ mod tests {
         }
     }
 
-    #[test]
-    fn of_two_clusters_with_the_addresses_the_larger_keeps_them() {
+    /// The first two servers are off. The last one has another cluster, with this ID, and has had the addresses for a while.
+    fn after_a_succession(cluster: u64) -> Link {
         let mut link = beside_a_stranger();
-        assert_eq!(link.run(&[&[0, 1], &[2]], 20), [0, 2]);
-        assert_eq!(link.run(ALL, 30), [0]);
-        assert_eq!(link.run(&[&[2]], 70), [2], "the other cluster is gone");
-    }
-
-    /// The last server has founded a cluster while the others were off, and has the addresses.
-    fn after_a_blank_start(real: Option<ClusterUse>, blank: ClusterUse) -> Link {
-        let mut link = beside_a_stranger();
-        let summary = |origin, usage| ClusterSummary { usage, origin, timeline: 0, since: Some(origin) };
-        link.0[2].own.summary = summary(2, Some(blank));
+        link.0[2].own.cluster = cluster;
         assert_eq!(link.run(&[&[2]], 70), [2]);
         for server in &mut link.0[..2] {
-            *server = Election::new(Heartbeat { holder: None, summary: summary(1, real), ..server.own }, true, link.1);
+            *server = Election::new(Heartbeat { holder: None, ..server.own }, true, link.1);
         }
         link
     }
 
     #[test]
-    fn a_cluster_that_was_founded_blank_returns_the_addresses_even_to_a_server_without_a_quorum() {
-        for blank in [ClusterUse::Unused, ClusterUse::Applications] {
-            for (real, running) in [(Some(ClusterUse::Applications), &[0, 1, 2][..]), (None, &[1, 2])] {
-                let mut link = after_a_blank_start(real, blank);
-                assert!(link.run(&[running], 1).is_empty(), "{blank:?}");
-                assert_eq!(link.run(&[running], 6), [1], "{blank:?}");
-                assert!(link.run(&[&[2]], 50).is_empty(), "the real servers restart");
-                assert_eq!(link.run(&[&[2]], 20), [2], "they are gone");
-            }
+    fn a_retired_cluster_that_returns_waits_until_the_addresses_are_free() {
+        for cluster in [0, 2] {
+            let mut link = after_a_succession(cluster);
+            assert!((0..100).all(|_| link.run(ALL, 1) == [2]));
+            assert!(link.run(&[&[0, 1]], 50).is_empty(), "the only server of the other cluster restarts");
+            assert_eq!(link.run(&[&[0, 1]], 20), [1], "it is gone");
         }
     }
 
     #[test]
-    fn a_cluster_that_comes_second_does_not_delay_a_failover() {
-        let mut link = after_a_blank_start(Some(ClusterUse::Applications), ClusterUse::Applications);
-        assert_eq!(link.run(ALL, 50), [1]);
-        assert_eq!(link.run(&[&[0, 2]], 6), [0]);
+    fn of_two_clusters_with_the_addresses_the_later_one_yields() {
+        for cluster in [0, 2] {
+            let mut link = after_a_succession(cluster);
+            assert_eq!(link.run(&[&[0, 1], &[2]], 20), [1, 2]);
+            assert_eq!(link.run(ALL, 2), [2]);
+
+            assert_eq!(link.run(&[&[0, 1], &[2]], 100), [1, 2]);
+            link.0[2].break_tenure();
+            assert_eq!(link.run(ALL, 2), [1], "the cable of the last server was pulled");
+        }
+    }
+
+    #[test]
+    fn of_two_clusters_that_start_together_one_remains() {
+        for head_start in 0..12 {
+            let mut link = after_a_succession(0);
+            link.0[2] =
+                Election::new(Heartbeat { holder: None, ..link.0[2].own }, true, link.1 + INTERVAL * head_start);
+            link.run(&[&[0, 1], &[2]], 30);
+            link.run(ALL, 10);
+            assert!((0..100).all(|_| link.run(ALL, 1).len() == 1), "{head_start}");
+        }
     }
 
     #[test]

@@ -2,20 +2,19 @@
 //! open port, and they reach exactly the servers that compete for the same neighbours.
 
 use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
 
 use netlink::Mac;
 use reachability::ConnectivityRank;
-
-use crate::precedence::{ClusterSummary, ClusterUse};
 
 /// IEEE 802 leaves this type to local use.
 pub const ETHERTYPE: u16 = 0x88b5;
 /// Later versions may append fields.
 const MAGIC: &[u8; 8] = b"coracle1";
 const NOBODY: Mac = Mac([0; 6]);
-/// The position is the number in a frame.
-const USES: [Option<ClusterUse>; 4] =
-    [None, Some(ClusterUse::Unused), Some(ClusterUse::Machines), Some(ClusterUse::Applications)];
+const MAGIC_OF_PRESENCE: &[u8; 8] = b"coracle?";
+/// Release 0.6 ranks clusters by the bytes in this place.
+const UNUSED: [u8; 18] = [0; 18];
 
 /// What a server can do for the clients of the addresses.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -44,7 +43,8 @@ pub struct Heartbeat {
     pub group: IpAddr,
     /// The ID of the sender's cluster.
     pub cluster: u64,
-    pub summary: ClusterSummary,
+    /// For how long that cluster has had the addresses without a break.
+    pub tenure: Duration,
     /// The server that has the addresses, as the sender sees it.
     pub holder: Option<Mac>,
     pub fitness: HolderEligibility,
@@ -64,7 +64,7 @@ impl Heartbeat {
             from,
             group,
             cluster: 0,
-            summary: ClusterSummary::default(),
+            tenure: Duration::ZERO,
             holder: None,
             fitness: HolderEligibility::default(),
             leads: false,
@@ -78,20 +78,10 @@ impl Heartbeat {
         self.holder == Some(self.from)
     }
 
-    /// Counts a frame, and returns its content.
-    pub fn next_frame(&mut self) -> Self {
-        self.number = self.number.wrapping_add(1);
-        *self
-    }
-
     pub fn frame(&self) -> Vec<u8> {
         let HolderEligibility { has_routes, has_api, is_leaving, standing } = self.fitness;
         let flags = [has_routes, has_api, is_leaving, self.leads, self.defers].map(u8::from);
-        let addresses = [Some(self.group), self.addresses[0], self.addresses[1]].map(|address| match address {
-            Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
-            Some(IpAddr::V6(address)) => address.octets(),
-            None => [0; 16],
-        });
+        let addresses = [Some(self.group), self.addresses[0], self.addresses[1]].map(|it| it.map_or([0; 16], octets));
         let kind = ETHERTYPE.to_be_bytes();
         let holder = self.holder.unwrap_or(NOBODY);
         let standing = match standing {
@@ -99,7 +89,8 @@ impl Heartbeat {
             ConnectivityRank::Lossy => 1,
             ConnectivityRank::Sound => 2,
         };
-        let links = [&[self.number, standing][..], &self.cluster.to_be_bytes(), &write_summary(self.summary)].concat();
+        let tenure = u64::try_from(self.tenure.as_millis()).unwrap_or(u64::MAX).to_be_bytes();
+        let links = [&[self.number, standing][..], &self.cluster.to_be_bytes(), &UNUSED, &tenure].concat();
         [&[0xff; 6][..], &self.from.0, &kind, MAGIC, &holder.0, &flags, addresses.as_flattened(), &links].concat()
     }
 
@@ -119,12 +110,13 @@ impl Heartbeat {
             2 => ConnectivityRank::Sound,
             _ => ConnectivityRank::Unproven,
         };
-        let (cluster, summary) = rest.split_first_chunk()?;
+        let (cluster, rest) = rest.split_first_chunk()?;
+        let tenure = rest.get(UNUSED.len()..)?.first_chunk().copied().map_or(0, u64::from_be_bytes);
         Some(Self {
             from: Mac(*from),
             group: group?,
             cluster: u64::from_be_bytes(*cluster),
-            summary: read_summary(summary)?,
+            tenure: Duration::from_millis(tenure),
             holder: Some(Mac(*holder)).filter(|holder| *holder != NOBODY),
             fitness: HolderEligibility { has_routes, has_api, is_leaving, standing },
             leads,
@@ -135,16 +127,22 @@ impl Heartbeat {
     }
 }
 
-fn write_summary(summary: ClusterSummary) -> Vec<u8> {
-    let usage = (0..).zip(USES).find(|(_, usage)| *usage == summary.usage).map_or(0, |(number, _)| number);
-    [&[usage, summary.timeline][..], &summary.origin.to_be_bytes(), &summary.since.unwrap_or(0).to_be_bytes()].concat()
+fn octets(address: IpAddr) -> [u8; 16] {
+    match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
+        IpAddr::V6(address) => address.octets(),
+    }
 }
 
-fn read_summary(bytes: &[u8]) -> Option<ClusterSummary> {
-    let (&[usage, timeline], rest) = bytes.split_first_chunk()?;
-    let [origin, since] = rest.as_chunks::<8>().0.first_chunk::<2>()?.map(u64::from_be_bytes);
-    let usage = USES.get(usize::from(usage)).copied().flatten();
-    Some(ClusterSummary { usage, origin, timeline, since: Some(since).filter(|since| *since != 0) })
+/// The frame of `presence`. Release 0.6 needs its last two bytes.
+pub fn presence_frame(from: Mac, group: IpAddr) -> Vec<u8> {
+    [&[0xff; 6][..], &from.0, &ETHERTYPE.to_be_bytes(), MAGIC_OF_PRESENCE, &octets(group), &[1, 1]].concat()
+}
+
+/// The virtual address in such a frame.
+pub fn read_presence(frame: &[u8]) -> Option<IpAddr> {
+    let rest = frame.get(12..)?.strip_prefix(&ETHERTYPE.to_be_bytes())?.strip_prefix(MAGIC_OF_PRESENCE)?;
+    Some(Ipv6Addr::from(*rest.first_chunk::<16>()?).to_canonical())
 }
 
 #[cfg(test)]
@@ -152,17 +150,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_frame_has_the_bytes_of_the_last_release() {
-        let summary = ClusterSummary { usage: Some(ClusterUse::Machines), origin: 6, timeline: 1, since: Some(8) };
+    fn the_frame_begins_with_the_bytes_of_the_last_release() {
         let fitness = HolderEligibility { has_api: true, standing: ConnectivityRank::Sound, ..Default::default() };
         let plain = Heartbeat::new(Mac([2; 6]), [192, 0, 2, 10].into());
-        let beat =
-            Heartbeat { cluster: 7, summary, holder: Some(Mac([4; 6])), fitness, leads: true, number: 9, ..plain };
+        let beat = Heartbeat { cluster: 7, holder: Some(Mac([4; 6])), fitness, leads: true, number: 9, ..plain };
 
         let head = [&[0xff; 6][..], &[2; 6], &[0x88, 0xb5], b"coracle1", &[4; 6], &[0, 1, 0, 1, 0]];
         let addresses = [&[0; 10][..], &[0xff, 0xff, 192, 0, 2, 10], &[0; 32]];
-        let tail = [&[9, 2][..], &7u64.to_be_bytes(), &[2, 1], &6u64.to_be_bytes(), &8u64.to_be_bytes()];
-        assert_eq!(beat.frame(), [head.concat(), addresses.concat(), tail.concat()].concat());
+        let known = [head.concat(), addresses.concat(), vec![9, 2], 7u64.to_be_bytes().into()].concat();
+        assert_eq!(beat.frame(), [&known[..], &[0; 26]].concat());
+        assert_eq!(Heartbeat::read(&[&known[..], &[3; 18]].concat()), Some(beat));
     }
 
     #[test]
@@ -171,16 +168,17 @@ mod tests {
         let addresses = ["192.0.2.1", "fd00::1"].map(|text| text.parse().ok());
         let fitness =
             HolderEligibility { has_api: true, standing: ConnectivityRank::Lossy, ..HolderEligibility::default() };
-        let busy = Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, cluster: 7, ..plain };
-        let summarized = USES.into_iter().zip([None, Some(1), Some(u64::MAX), None]).map(|(usage, since)| Heartbeat {
-            summary: ClusterSummary { usage, origin: 6, timeline: 1, since },
-            ..busy
-        });
-        for beat in summarized.chain([plain]) {
+        let tenure = Duration::from_millis(1500);
+        let busy = Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, tenure, ..plain };
+        for beat in [busy, plain] {
             let frame = beat.frame();
             assert_eq!(Heartbeat::read(&frame), Some(beat));
             assert_eq!(Heartbeat::read(&[&frame[..], b"later"].concat()), Some(beat));
-            assert!((0..frame.len()).all(|length| Heartbeat::read(&frame[..length]).is_none()));
+            assert!((0..frame.len() - 8).all(|length| Heartbeat::read(&frame[..length]).is_none()));
+            assert_eq!(read_presence(&frame), None);
         }
+
+        let presence = presence_frame(plain.from, plain.group);
+        assert_eq!((read_presence(&presence), Heartbeat::read(&presence)), (Some(plain.group), None));
     }
 }

@@ -12,14 +12,12 @@
 //!
 //! It must not know the store, nor who gets an address of the pool. Start reading at `election` (pure: who the holder
 //! is), then `speaker` (the loop), `schedule` (pure: when to tell the neighbours) and `neighbours` (the packets).
-//! `founding` (pure) and `search` let servers without data agree on the one that founds their cluster, and
-//! `presence` keeps them from doing so beside one with data. `precedence` (pure) ranks clusters that want the same addresses.
+//! By `search`, a server that is to create a cluster finds one that exists, also while its servers only show their `presence`.
 //! `rivals` tells the status of other devices that use them.
 
 mod announcer;
 mod arp;
 mod election;
-mod founding;
 mod handover;
 mod heard;
 mod heartbeat;
@@ -28,7 +26,6 @@ mod local;
 mod ndp;
 mod neighbours;
 mod place;
-mod precedence;
 mod presence;
 mod rivals;
 mod schedule;
@@ -49,18 +46,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::announcer::VipAnnouncer;
+pub use crate::election::ConflictingCluster;
 use crate::election::Election;
-pub use crate::founding::{SearchOutcome, SearchRole};
 use crate::heartbeat::Heartbeat;
 pub use crate::heartbeat::HolderEligibility;
 use crate::holders::AddressOwners;
 pub use crate::local::{LocalConfig, run_local};
 use crate::neighbours::NeighborSockets;
 pub use crate::place::find_link;
-pub use crate::precedence::{ClusterSummary, ClusterUse, ConflictingCluster, Precedence, PrecedenceReason};
 pub use crate::presence::announce_cluster;
 pub use crate::rivals::ADDRESS_TAKEN;
-pub use crate::search::ClusterSearch;
+pub use crate::search::{Patience, has_cluster};
 use crate::speaker::Speaker;
 
 /// A range of addresses of one family.
@@ -70,8 +66,6 @@ pub type AddressRange = RangeInclusive<IpAddr>;
 pub struct Config {
     /// The ID of the cluster.
     pub cluster: u64,
-    /// Describes the cluster. It is asked at the start, and while another cluster is heard.
-    pub summary: Arc<dyn Fn() -> ClusterSummary + Send + Sync>,
     /// Whether this server's data is outdated. Then it drops the addresses at once, and sends no further heartbeat.
     pub is_outdated: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Is told of another cluster that wants the same addresses.
@@ -79,7 +73,7 @@ pub struct Config {
     pub fitness: watch::Receiver<HolderEligibility>,
     /// Is told whether this server has the addresses while another one could take them.
     pub can_hand_over: watch::Sender<bool>,
-    /// Whether the cluster has other servers, for which this one listens at its start.
+    /// Whether the cluster has other servers. Then this one listens for longer at its start.
     pub has_others: bool,
     /// Whether this server leads the store. Only servers of release 0.6 ask for that.
     pub leads: watch::Receiver<bool>,
@@ -118,6 +112,8 @@ pub enum Error {
     NoHardwareAddress(String),
     #[error("packets to the neighbours on interface {interface}")]
     Packets { interface: String, source: io::Error },
+    #[error("listening for other servers")]
+    Listening(#[source] io::Error),
 }
 
 /// Holds the addresses whenever it is this server's turn, until `shutdown`.
@@ -130,8 +126,7 @@ pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), 
         let failed = |source| Error::Packets { interface: link.name.clone(), source };
         let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
         let addresses = place::own_addresses(&netlink, &link).await?;
-        let summary = (config.summary)();
-        let own = Heartbeat { addresses, cluster: config.cluster, summary, ..Heartbeat::new(mac, first) };
+        let own = Heartbeat { addresses, cluster: config.cluster, ..Heartbeat::new(mac, first) };
         let spread = config.server.zip(config.spread_port).and_then(|(address, port)| {
             let forwards = spread::forward(address);
             forwards
@@ -141,6 +136,7 @@ pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), 
         });
         let speaker = Speaker {
             spread,
+            netlink: &netlink,
             link: &link,
             neighbours: &neighbours,
             // Every server reads them, so that a successor knows them at once.

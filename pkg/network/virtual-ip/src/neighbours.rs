@@ -9,9 +9,8 @@ use netlink::{Link, Mac};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, eth, ipproto, socket_with, sockopt};
 use tokio::net::UdpSocket;
 
-use crate::founding::FoundingBid;
 use crate::heard::NeighborMessage;
-use crate::heartbeat::{ETHERTYPE, Heartbeat};
+use crate::heartbeat::{self, ETHERTYPE, Heartbeat};
 use crate::{arp, ndp};
 
 /// Longer than any message that is read.
@@ -20,7 +19,8 @@ const BUFFER: usize = 256;
 pub enum LinkMessage {
     Neighbour(NeighborMessage),
     Heartbeat(Heartbeat),
-    Bid(FoundingBid),
+    /// A server has a cluster for this address, and sends no heartbeats yet.
+    Presence(IpAddr),
 }
 
 /// The sockets of one link. What arrives before they are open is not read later.
@@ -52,8 +52,8 @@ impl NeighborSockets {
         self.heartbeats.send(&heartbeat.frame()).await.map(drop)
     }
 
-    pub async fn bid(&self, bid: &FoundingBid) -> io::Result<()> {
-        self.heartbeats.send(&bid.frame()).await.map(drop)
+    pub async fn show_presence(&self, group: IpAddr) -> io::Result<()> {
+        self.heartbeats.send(&heartbeat::presence_frame(self.own, group)).await.map(drop)
     }
 
     /// Tells everybody that `address` is here.
@@ -117,8 +117,8 @@ impl NeighborSockets {
         let heard = tokio::select! {
             length = self.heartbeats.recv(&mut beat) => {
                 let frame = &beat[..length?];
-                let bid = || FoundingBid::read(frame).map(LinkMessage::Bid);
-                return Ok(Heartbeat::read(frame).map(LinkMessage::Heartbeat).or_else(bid));
+                let presence = heartbeat::read_presence(frame).map(LinkMessage::Presence);
+                return Ok(Heartbeat::read(frame).map(LinkMessage::Heartbeat).or(presence));
             }
             length = self.arp.recv(&mut frame) => arp::read(&frame[..length?]),
             received = receive(self.ndp.as_ref(), &mut message) => {

@@ -1,8 +1,9 @@
-//! A server with data keeps blank ones from founding a cluster, also while it cannot take part in the election.
+//! A server with a cluster keeps others from creating one, also while it cannot take part in the election.
 //!
-//! It sends the bid of a founder, because a heartbeat would disturb the election of the others.
+//! It has a frame of its own for that, because a heartbeat would disturb the election of the others.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use component_base::Shutdown;
 use futures::future::BoxFuture;
@@ -10,11 +11,12 @@ use netlink::Netlink;
 use tokio::time::sleep;
 
 use crate::Error;
-use crate::founding::{FoundingBid, ROUND};
 use crate::neighbours::NeighborSockets;
 use crate::place::find_link;
 
-/// The rounds in which bids and heartbeats overlap, so that there is no gap between them.
+/// Between two frames.
+pub const ROUND: Duration = Duration::from_millis(100);
+/// The rounds in which these frames and heartbeats overlap, so that there is no gap between them.
 const ROUNDS_AFTER_END: u32 = 20;
 /// The rounds between two attempts to find the interface, which may get its address after the server has started.
 const ROUNDS_WITHOUT_LINK: u32 = 5;
@@ -23,38 +25,35 @@ const ROUNDS_WITHOUT_LINK: u32 = 5;
 /// server may be about to end.
 pub fn announce_cluster(address: IpAddr, interface: Option<String>, end: Shutdown) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut opened = announce_first(address, interface.as_deref()).await;
+        let mut opened = open(address, interface.as_deref()).await;
+        if let Ok(neighbours) = &opened {
+            announce(neighbours, address).await;
+        }
         component_base::task::spawn(async move {
             while opened.is_err() && !end.is_triggered() {
                 sleep(ROUND * ROUNDS_WITHOUT_LINK).await;
-                opened = announce_first(address, interface.as_deref()).await;
+                opened = open(address, interface.as_deref()).await;
             }
-            match opened {
-                Ok((neighbours, bid)) => repeat(&neighbours, &bid, &end).await,
-                Err(error) => tracing::debug!(%address, %error, "the cluster was not announced"),
+            let Ok(neighbours) = opened else { return };
+            let mut rounds_left = ROUNDS_AFTER_END;
+            while rounds_left > 0 {
+                announce(&neighbours, address).await;
+                sleep(ROUND).await;
+                rounds_left -= u32::from(end.is_triggered());
             }
         });
     })
 }
 
-async fn announce_first(address: IpAddr, interface: Option<&str>) -> Result<(NeighborSockets, FoundingBid), Error> {
+/// The sockets of the link that has `address`.
+pub async fn open(address: IpAddr, interface: Option<&str>) -> Result<NeighborSockets, Error> {
     let link = find_link(&Netlink::open()?, address, interface).await?;
     let mac = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
-    let bid = FoundingBid { from: mac, group: address, has_won: true, has_data: true };
-    let failed = |source| Error::Packets { interface: link.name.clone(), source };
-    let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
-    neighbours.bid(&bid).await.map_err(failed)?;
-    Ok((neighbours, bid))
+    NeighborSockets::open(&link, mac).map_err(|source| Error::Packets { interface: link.name, source })
 }
 
-/// Sends the bid in each round, until shortly after `end`.
-pub async fn repeat(neighbours: &NeighborSockets, bid: &FoundingBid, end: &Shutdown) {
-    let mut rounds_left = ROUNDS_AFTER_END;
-    while rounds_left > 0 {
-        if let Err(error) = neighbours.bid(bid).await {
-            tracing::debug!(%error, "cannot tell other servers about this one's cluster");
-        }
-        sleep(ROUND).await;
-        rounds_left -= u32::from(end.is_triggered());
+pub async fn announce(neighbours: &NeighborSockets, address: IpAddr) {
+    if let Err(error) = neighbours.show_presence(address).await {
+        tracing::debug!(%error, "cannot tell other servers about this one's cluster");
     }
 }

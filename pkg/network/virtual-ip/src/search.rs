@@ -1,78 +1,51 @@
-//! A server without data looks for its cluster on the link. `founding` has the rules.
+//! A server that is to create a cluster first listens for one that has its virtual address.
+//!
+//! Rounds count instead of time, so that a frozen server takes no pause for silence.
 
-use std::io;
 use std::net::IpAddr;
 
-use component_base::Shutdown;
 use futures::future::BoxFuture;
-use netlink::Netlink;
 use tokio::time::{Instant, timeout_at};
 
-use crate::founding::{FoundingDecision, ROUND, SearchOutcome, SearchRole};
-use crate::neighbours::{LinkMessage, NeighborSockets};
-use crate::place::find_link;
-use crate::{Error, presence};
+use crate::Error;
+use crate::neighbours::LinkMessage;
+use crate::presence::{self, ROUND};
 
-pub struct ClusterSearch {
-    address: IpAddr,
-    interface: String,
-    neighbours: NeighborSockets,
-    decision: FoundingDecision,
+/// For how many silent rounds a server listens.
+#[derive(Clone, Copy)]
+pub enum Patience {
+    /// It hears a cluster that runs.
+    Short = 3,
+    /// It also hears a server that ends at each start, and whose service waits five seconds before the next one.
+    Long = 70,
 }
 
-impl ClusterSearch {
-    pub fn open(address: IpAddr, interface: Option<&str>, role: SearchRole) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(async move {
-            let link = find_link(&Netlink::open()?, address, interface).await?;
-            let mac = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
-            let failed = |source| Error::Packets { interface: link.name.clone(), source };
-            let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
-            Ok(Self { address, interface: link.name, neighbours, decision: FoundingDecision::new(mac, address, role) })
-        })
-    }
+/// Whether another server has a cluster for `address`, or is about to create one.
+pub fn has_cluster(address: IpAddr, interface: Option<&str>, patience: Patience) -> BoxFuture<'_, Result<bool, Error>> {
+    Box::pin(async move {
+        let neighbours = presence::open(address, interface).await?;
+        let (mut round, mut rounds) = (0, patience as u32);
+        while round < rounds {
+            // If two servers are told to create a cluster, the later one hears this.
+            if round >= Patience::Short as u32 {
+                presence::announce(&neighbours, address).await;
+            }
+            if let Err(error) = neighbours.ask(address).await {
+                tracing::debug!(%address, %error, "cannot ask who has the address");
+            }
 
-    /// After [`SearchOutcome::ClusterExists`], a further call waits for that cluster's next frame.
-    pub fn outcome(&mut self) -> BoxFuture<'_, Result<SearchOutcome, Error>> {
-        Box::pin(async move {
-            loop {
-                let played = self.play_round().await;
-                played.map_err(|source| Error::Packets { interface: self.interface.clone(), source })?;
-                if let Some(outcome) = self.decision.end_round() {
-                    return Ok(outcome);
+            let end = Instant::now() + ROUND;
+            while let Ok(message) = timeout_at(end, neighbours.next()).await {
+                match message.map_err(Error::Listening)? {
+                    LinkMessage::Heartbeat(beat) if beat.group == address => return Ok(true),
+                    LinkMessage::Presence(group) if group == address => return Ok(true),
+                    // The kernel of a server that restarts answers for the address.
+                    LinkMessage::Neighbour(heard) if heard.sender == Some(address) => rounds = Patience::Long as u32,
+                    _ => {}
                 }
             }
-        })
-    }
-
-    async fn play_round(&mut self) -> io::Result<()> {
-        if let Some(bid) = self.decision.bid() {
-            self.neighbours.bid(&bid).await?;
-            if let Err(error) = self.neighbours.ask(self.address).await {
-                tracing::debug!(address = %self.address, %error, "cannot ask who has the address");
-            }
+            round += 1;
         }
-
-        let end = Instant::now() + ROUND;
-        while let Ok(message) = timeout_at(end, self.neighbours.next()).await {
-            match message? {
-                LinkMessage::Heartbeat(beat) => self.decision.hear_heartbeat(&beat),
-                LinkMessage::Neighbour(heard) => self.decision.hear_neighbour(&heard),
-                LinkMessage::Bid(bid) => {
-                    if self.decision.hear_bid(&bid) && client::should_log("founder") {
-                        tracing::info!(mac = %bid.from, "waiting for another server to found the cluster");
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Tells the others that this server founds the cluster, until shortly after its `heartbeats` have begun.
-    pub fn keep_claim(self, heartbeats: Shutdown) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            if let Some(bid) = self.decision.bid() {
-                presence::repeat(&self.neighbours, &bid, &heartbeats).await;
-            }
-        })
-    }
+        Ok(false)
+    })
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use component_base::{Shutdown, lasting};
-use netlink::Link;
+use netlink::{Link, Netlink};
 use rustix::io::Errno;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
@@ -36,6 +36,7 @@ enum SpeakerEvent {
 
 pub struct Speaker<'a> {
     pub config: Config,
+    pub netlink: &'a Netlink,
     pub link: &'a Link,
     pub neighbours: &'a NeighborSockets,
     pub holders: Option<AddressOwners>,
@@ -88,8 +89,8 @@ impl Speaker<'_> {
     async fn handle(&mut self, event: &SpeakerEvent) -> io::Result<bool> {
         let now = Instant::now();
         let before = self.election.own;
-        if self.needs_summary(event) {
-            self.election.own.summary = (self.config.summary)();
+        if matches!(event, SpeakerEvent::Renewal) && before.holds() && self.is_unplugged().await {
+            self.election.break_tenure();
         }
         if let SpeakerEvent::Message(LinkMessage::Heartbeat(beat)) = event
             && self.election.hear(*beat, now)
@@ -118,7 +119,7 @@ impl Speaker<'_> {
         }
         // After the announcements: a predecessor closes its ports when it hears of its successor.
         if (own != before || matches!(event, SpeakerEvent::Beat))
-            && let Err(error) = self.neighbours.beat(&self.election.own.next_frame()).await
+            && let Err(error) = self.neighbours.beat(&self.election.next_frame(Instant::now())).await
         {
             // The interface was removed. The next run looks for its replacement.
             if Errno::from_io_error(&error) == Some(Errno::NXIO) {
@@ -139,13 +140,8 @@ impl Speaker<'_> {
         Ok(is_informed)
     }
 
-    /// The summary costs a look at the store, and only another cluster has a use for it.
-    fn needs_summary(&self, event: &SpeakerEvent) -> bool {
-        match event {
-            SpeakerEvent::Message(LinkMessage::Heartbeat(beat)) => self.election.is_new_stranger(beat),
-            SpeakerEvent::Renewal => self.config.conflicting_cluster.borrow().is_some(),
-            _ => false,
-        }
+    async fn is_unplugged(&self) -> bool {
+        matches!(self.netlink.link(self.link.index).await, Ok(Some(link)) if !link.has_carrier)
     }
 
     async fn speak(&mut self, event: &SpeakerEvent) {

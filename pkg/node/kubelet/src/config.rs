@@ -102,6 +102,8 @@ pub struct Config {
     pub pod_network: Option<Arc<dyn PodNetwork>>,
     /// While it is true, no pod starts that could reach something outside the cluster, and no remote volume is mounted.
     pub is_confined: tokio::sync::watch::Receiver<bool>,
+    /// While it is true, containers that run stay as they are, and no other starts.
+    pub holds_pods_back: tokio::sync::watch::Receiver<bool>,
     /// Needs `client`. `None` lets all pods run without permits.
     pub permits: Option<crate::permits::PermitSettings>,
     /// Needs `client`. Without it, the node follows no cluster with an ID.
@@ -184,6 +186,7 @@ impl Config {
             node_shutdown: None,
             pod_network: None,
             is_confined: tokio::sync::watch::channel(false).1,
+            holds_pods_back: tokio::sync::watch::channel(false).1,
             permits: None,
             ask_cluster: None,
         }

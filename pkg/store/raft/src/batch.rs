@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use tokio::time::timeout;
 use crate::errors::ProposeError;
 use crate::errors::write_error;
 use crate::machine::StateMachine;
+use crate::marks::new_mark;
 use crate::types::{ApplyResponse, Command, TypeConfig};
 
 /// On a single member: one round writes to disk, and one waits for it.
@@ -167,8 +169,35 @@ impl Drop for BatchRunner {
     }
 }
 
-/// Writes proposals as the leader.
-pub(crate) async fn write(raft: Raft<TypeConfig, StateMachine>, batch: Vec<Proposal>) {
+/// Whether the leader owes the log a mark, by counts of the occasions for one. See `marks`.
+#[derive(Default)]
+pub(crate) struct MarkDuty {
+    occasions: AtomicU64,
+    /// A written mark has followed all occasions below this number. So the start counts as one.
+    served: AtomicU64,
+}
+
+impl MarkDuty {
+    pub(crate) fn renew(&self) {
+        self.occasions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Writes proposals as the leader. Each round has a mark until one is written, because rounds may overtake each other.
+    pub(crate) async fn write(self: Arc<Self>, raft: Raft<TypeConfig, StateMachine>, mut batch: Vec<Proposal>) {
+        let occasion = self.occasions.load(Ordering::Relaxed);
+        let mark = (self.served.load(Ordering::Relaxed) <= occasion).then(|| {
+            let (done, answer) = oneshot::channel();
+            batch.insert(0, Proposal { transaction: new_mark(), done });
+            answer
+        });
+        write(raft, batch).await;
+        if mark.is_some_and(|mut answer| matches!(answer.try_recv(), Ok(Ok(_)))) {
+            self.served.fetch_max(occasion + 1, Ordering::Relaxed);
+        }
+    }
+}
+
+async fn write(raft: Raft<TypeConfig, StateMachine>, batch: Vec<Proposal>) {
     let (commands, waiting): (Vec<_>, Vec<_>) = batch.into_iter().map(|p| (Command(p.transaction), p.done)).unzip();
     let mut written = match raft.client_write_many(commands, WriteOption::default()).await {
         Ok(written) => written,

@@ -22,6 +22,7 @@ use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinitio
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, DiskFile, RedbFile, write_again};
+use crate::marks::Marks;
 use crate::types::{LogId, StoredMembership};
 
 pub(crate) const FILE: &str = "state.redb";
@@ -46,6 +47,23 @@ pub(crate) struct CheckpointMeta {
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
     pub(crate) revision: u64,
+    /// They follow the encoding of the other fields. Release 0.6 passes over them, and writes none.
+    #[serde(skip)]
+    pub(crate) marks: Marks,
+}
+
+impl CheckpointMeta {
+    pub(crate) fn encode(&self) -> io::Result<Vec<u8>> {
+        postcard::to_vec(&(self, &self.marks)).map_err(io::Error::other)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> io::Result<Self> {
+        let (meta, rest): (Self, _) = postcard::take_from_bytes(bytes).map_err(io::Error::other)?;
+        if rest.is_empty() {
+            return Ok(meta);
+        }
+        Ok(Self { marks: postcard::from_bytes(rest).map_err(io::Error::other)?, ..meta })
+    }
 }
 
 /// Why the checkpoint cannot be read.
@@ -315,7 +333,7 @@ fn commit(
     transaction.set_quick_repair(true);
     fill(&mut transaction.open_table(OBJECTS)?)?;
     if let Some((meta, state)) = whole {
-        let bytes = postcard::to_vec(meta).map_err(|error| damaged(&error))?;
+        let bytes = meta.encode()?;
         let seal = seal(&bytes, state.digest(), state.len() as u64);
         let mut table = transaction.open_table(META)?;
         table.insert(STATE, &*bytes)?;
@@ -365,7 +383,7 @@ pub(crate) fn read(
         visit(key.value(), record)?;
     }
     let meta = match &bytes {
-        Some(bytes) => postcard::from_bytes(bytes).map_err(|error| damaged(&error))?,
+        Some(bytes) => CheckpointMeta::decode(bytes).map_err(|error| damaged(&error))?,
         None if records > 0 || found.is_some() => {
             return Err(CheckpointError::Damaged("the index of the last applied entry is missing".to_owned()));
         }

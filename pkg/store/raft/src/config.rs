@@ -1,6 +1,7 @@
 //! Configuration, errors and statistics of a member.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,16 @@ use crate::log::{LogConfig, SyncHistogram};
 use crate::memory::MemberMemory;
 use crate::peer::PeerConfig;
 use crate::timing::Timing;
+
+/// Saves a state elsewhere, and blocks until it is on the disk.
+#[derive(Clone)]
+pub struct KeepState(pub Arc<dyn Fn(mvcc::Snapshot) -> std::io::Result<()> + Send + Sync>);
+
+impl std::fmt::Debug for KeepState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeepState").finish_non_exhaustive()
+    }
+}
 
 /// Configuration of a member.
 #[derive(Clone, Debug)]
@@ -21,6 +32,8 @@ pub struct Config {
     pub join: bool,
     /// This member wants no vote. One that has a vote already keeps it.
     pub non_voting: bool,
+    /// Gets this member's state before the leader's replaces it, unless the leader's is proven to continue it.
+    pub keep_state: Option<KeepState>,
     /// How much history the store keeps.
     pub limits: mvcc::HistoryLimits,
     /// Log bytes after which a checkpoint is written.
@@ -60,6 +73,7 @@ impl Config {
             peers: None,
             join: false,
             non_voting: false,
+            keep_state: None,
             limits: mvcc::HistoryLimits::default(),
             checkpoint_bytes: 16 << 20,
             entries_kept: 256,

@@ -16,10 +16,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::address_hints::AddressHints;
-use crate::batch::{self, Answer, ProposalBatches};
-use crate::config::Config;
+use crate::batch::{self, Answer, MarkDuty, ProposalBatches};
+use crate::config::{Config, KeepState};
 use crate::copies::CopyFindings;
 use crate::errors::{ProposeError, not_sent};
+use crate::forks::ForkWatch;
+use crate::forks::plan::VoterSet;
 use crate::identity::MemberIdentity;
 use crate::integrity_state::IntegrityState;
 use crate::log::LogStore;
@@ -30,8 +32,6 @@ use crate::peer::{PeerLink, PeerLinks, Peers, forward, wire};
 use crate::quota::StoreQuota;
 use crate::rounds::{CoalescedRequests, NextAnswer};
 use crate::silence::FollowerTimer;
-use crate::timeline::Timeline;
-use crate::timeline::plan::VoterSet;
 use crate::timing::Timeouts;
 use crate::types::{LogId, PeerNode, TypeConfig, Vote};
 
@@ -56,6 +56,8 @@ pub(crate) struct MemberCore {
     pub(crate) hints: AddressHints,
     pub(crate) copies: Arc<CopyFindings>,
     batches: Arc<ProposalBatches>,
+    pub(crate) mark_duty: Arc<MarkDuty>,
+    pub(crate) keep_state: Option<KeepState>,
     /// In units of [`PERMIT_BYTES`].
     pub(crate) proposals: Arc<Semaphore>,
     proposals_max: u32,
@@ -79,7 +81,7 @@ pub(crate) struct MemberCore {
     pub(crate) log_bytes_kept: u64,
     pub(crate) integrity_state: Arc<IntegrityState>,
     pub(crate) timeouts: Arc<Timeouts>,
-    pub(crate) timeline: Arc<Timeline>,
+    pub(crate) forks: Arc<ForkWatch>,
     pub(crate) silence: FollowerTimer,
     pub(crate) packet_loss: Mutex<PacketLoss>,
     pub(crate) elections: AtomicU64,
@@ -111,7 +113,7 @@ impl MemberCore {
         machine: StateMachine,
         log: LogStore,
         identity: Arc<MemberIdentity>,
-        Peers { links, integrity_state, timeouts, timeline }: Peers,
+        Peers { links, integrity_state, timeouts, forks }: Peers,
     ) -> Arc<Self> {
         Arc::new(Self {
             store: machine.store().clone(),
@@ -125,6 +127,8 @@ impl MemberCore {
             identity,
             links,
             batches: Arc::default(),
+            mark_duty: Arc::default(),
+            keep_state: config.keep_state.clone(),
             proposals: Arc::new(Semaphore::new(config.proposals_bytes_max as usize / PERMIT_BYTES)),
             proposals_max: config.proposals_bytes_max / PERMIT_BYTES as u32,
             timeout: config.proposal_timeout,
@@ -147,7 +151,7 @@ impl MemberCore {
             silence: FollowerTimer::new(timeouts.clone()),
             packet_loss: Mutex::default(),
             timeouts,
-            timeline,
+            forks,
             elections: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
             version: config.version.clone(),
@@ -362,8 +366,9 @@ impl MemberCore {
             return Err(ProposeError::NotLeader { leader: None });
         }
         let limits = if alone { batch::ALONE } else { batch::IN_GROUP };
-        let raft = self.raft.clone();
-        self.answered(self.batches.propose(transaction, limits, move |batch| batch::write(raft.clone(), batch))).await
+        let (raft, duty) = (self.raft.clone(), self.mark_duty.clone());
+        let write = move |batch| duty.clone().write(raft.clone(), batch);
+        self.answered(self.batches.propose(transaction, limits, write)).await
     }
 
     /// Writes an encoded transaction through another member, the leader.

@@ -167,7 +167,7 @@ impl ElectionTimers {
             tracing::warn!(reason, waited_ms = waited.as_millis(), "asking the other servers for an election");
         }
         core.silence.give_up();
-        if !core.timeline.knows_newer_voter() && core.identity.verdict().is_none() {
+        if !core.forks.knows_newer_voter() && core.identity.verdict().is_none() {
             self.ask_for_pre_votes().await;
         }
     }

@@ -16,7 +16,7 @@
 //! The crate knows nothing about the meaning of keys and values.
 //!
 //! Members compare their states by digests that are updated with every change, and a member that differs steps down.
-//! Members that have returned from older images of their disks stand back before they overwrite newer data: see `timeline`.
+//! Members that have returned from older images of their disks stand back before they overwrite newer data: see `forks`.
 //! The state has a size limit, beyond which only writes that shrink it are accepted.
 //!
 //! Start reading at [`Node::open`]; then `log` (what is durable and when), `machine` and `checkpoint`; for groups
@@ -57,6 +57,7 @@ mod disk;
 mod election;
 mod erase;
 mod errors;
+mod forks;
 mod history;
 mod identity;
 mod integrity;
@@ -65,6 +66,7 @@ mod leadership;
 mod limits;
 mod log;
 mod machine;
+mod marks;
 mod members;
 mod membership_reconciler;
 mod memory;
@@ -81,7 +83,6 @@ mod serving;
 mod silence;
 mod stand_back;
 mod start;
-mod timeline;
 mod timing;
 mod types;
 mod verdict;
@@ -91,11 +92,12 @@ mod verify;
 mod tests;
 
 pub use crate::core::Answerer;
-pub use config::{Config, Statistics};
+pub use config::{Config, KeepState, Statistics};
 pub use directory::{DAMAGE_REMEDY, DataDirectory, OpenError};
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use erase::EraseError;
 pub use errors::ProposeError;
+pub use forks::OutdatedServer;
 pub use integrity_state::{IntegrityReport, StateReport};
 pub use leadership::MemberRoster;
 pub use log::SyncHistogram;
@@ -105,7 +107,6 @@ pub use node::Node;
 pub use packet_loss::PacketLoss;
 pub use peer::{Member, PEER_SERVER_NAME, PeerConfig};
 pub use quota::HISTORY_SHARE;
-pub use timeline::OutdatedServer;
 pub use timing::Timing;
 pub use verdict::Verdict;
 pub use verify::{FileProblem, VerifiedFile, verify};

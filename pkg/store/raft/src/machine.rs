@@ -17,7 +17,11 @@ use tokio::sync::{Notify, watch};
 
 use crate::checkpoint::{Changes, CheckpointError, CheckpointMeta, Loaded, LoadedCheckpoint};
 use crate::disk::{Disk, is_full};
-use crate::types::{ApplyResponse, Entry, LogId, Membership, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::log::LogStore;
+use crate::marks::Marks;
+use crate::types::{
+    ApplyResponse, Entry, LogId, MarkedState, Membership, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+};
 
 /// Entries applied under one lock, which blocks readers of the membership and of the applied index.
 const APPLIED_AT_ONCE: usize = 64;
@@ -52,6 +56,8 @@ struct SharedMachine {
 struct AppliedState {
     applied: Option<LogId>,
     membership: StoredMembership,
+    /// After a start, they may reach beyond the applied entries.
+    marks: Marks,
     /// Changes since the last checkpoint.
     changes: Changes,
     /// Log bytes since the last checkpoint.
@@ -78,6 +84,7 @@ impl StateMachine {
         let state = AppliedState {
             applied: meta.applied,
             membership: meta.membership,
+            marks: meta.marks,
             changes: Changes::new(),
             bytes: 0,
             durable,
@@ -115,6 +122,42 @@ impl StateMachine {
 
     pub(crate) fn applied(&self) -> Option<LogId> {
         self.shared.state.lock().applied
+    }
+
+    pub(crate) fn marks(&self) -> Marks {
+        self.shared.state.lock().marks.clone()
+    }
+
+    /// Takes the marks of committed entries that are not applied yet.
+    pub(crate) fn read_marks(&self, entries: &[Entry]) {
+        let mut state = self.shared.state.lock();
+        for entry in entries {
+            state.marks.advance(entry.index(), transaction_of(entry).as_ref());
+        }
+    }
+
+    /// The state that this member would have with all of its log, also with entries that it does not know to be committed.
+    /// Blocks on the disk.
+    pub(crate) fn with_whole_log(&self, log: &LogStore) -> io::Result<MarkedState> {
+        let Snapshot { meta, snapshot: MarkedState { state, mut marks } } = self.newest();
+        let store = Store::new(mvcc::HistoryLimits::default());
+        store.restore_snapshot(&state);
+        log.visit(meta.last_log_id, log.last_log_id(), |entries| {
+            for entry in entries {
+                let transaction = transaction_of(entry);
+                marks.advance(entry.index(), transaction.as_ref());
+                if let Some(transaction) = transaction {
+                    store.apply(&transaction, Instant::now());
+                }
+            }
+        })?;
+        Ok(MarkedState { state: store.snapshot(), marks })
+    }
+
+    fn newest(&self) -> Snapshot {
+        let state = self.shared.state.lock();
+        let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
+        Snapshot { meta, snapshot: MarkedState { state: self.shared.store.snapshot(), marks: state.marks.clone() } }
     }
 
     /// The applied index, with the revision and digest of the state at that index.
@@ -182,6 +225,7 @@ impl StateMachine {
                 applied: state.applied,
                 membership: state.membership.clone(),
                 revision: self.shared.store.revision().get(),
+                marks: state.marks.clone(),
             };
             let snapshot = self.shared.store.snapshot();
             (meta, std::mem::take(&mut state.changes), std::mem::take(&mut state.bytes), snapshot)
@@ -226,6 +270,7 @@ impl StateMachine {
         let mut state = self.shared.state.lock();
         self.shared.store.restore_snapshot(snapshot);
         state.applied = stored.applied;
+        state.marks = stored.marks;
         state.change_members(stored.membership.clone());
         state.changes.clear();
         state.bytes = 0;
@@ -274,11 +319,14 @@ impl StateMachine {
         assert!(last < Some(entry.index()), "entry {} is applied after entry {last:?}", entry.index());
 
         state.applied = Some(entry.log_id());
-        match &entry.payload {
+        let response = match &entry.payload {
             EntryPayload::Blank => ApplyResponse::Nothing,
             EntryPayload::Normal(command) => {
                 let outcome = match Transaction::decode(command.0.clone()) {
-                    Ok(transaction) => self.shared.store.apply(&transaction, Instant::now()),
+                    Ok(transaction) => {
+                        state.marks.advance(entry.index(), Some(&transaction));
+                        self.shared.store.apply(&transaction, Instant::now())
+                    }
                     Err(malformed) => TransactionOutcome::Malformed(malformed),
                 };
                 state.note(&outcome, command.0.len());
@@ -288,13 +336,20 @@ impl StateMachine {
                 state.change_members(StoredMembership::new(Some(entry.log_id()), membership.clone()));
                 ApplyResponse::Nothing
             }
-        }
+        };
+        state.marks.advance(entry.index(), None);
+        response
     }
 
     fn meta(&self) -> SnapshotMeta {
         let state = self.shared.state.lock();
         SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() }
     }
+}
+
+fn transaction_of(entry: &Entry) -> Option<Transaction> {
+    let EntryPayload::Normal(command) = &entry.payload else { return None };
+    Transaction::decode(command.0.clone()).ok()
 }
 
 /// Free pages in a file smaller than this do not matter.
@@ -330,7 +385,7 @@ impl AppliedState {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = mvcc::Snapshot;
+    type SnapshotData = MarkedState;
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -363,11 +418,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder { machine: self.clone(), write: false }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: mvcc::Snapshot) -> Result<(), io::Error> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, new: MarkedState) -> Result<(), io::Error> {
+        let MarkedState { state: snapshot, marks } = new;
         let stored = CheckpointMeta {
             applied: meta.last_log_id,
             membership: meta.last_membership.clone(),
             revision: snapshot.revision().get(),
+            marks,
         };
         #[cfg(test)]
         let stored = self.shared.checkpoint.with_bugs(stored);
@@ -386,12 +443,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         // The checkpoint determines how much of the log can go. A peer gets the newest state, which costs nothing to
         // capture.
-        if self.shared.state.lock().durable.last_log_id.is_none() {
-            return Ok(None);
-        }
-        let state = self.shared.state.lock();
-        let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
-        Ok(Some(Snapshot { meta, snapshot: self.shared.store.snapshot() }))
+        let has_checkpoint = self.shared.state.lock().durable.last_log_id.is_some();
+        Ok(has_checkpoint.then(|| self.newest()))
     }
 }
 
@@ -402,7 +455,7 @@ pub(crate) struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = mvcc::Snapshot;
+    type SnapshotData = MarkedState;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         if self.write {
@@ -410,9 +463,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let writing = spawn_blocking(move || machine.write_checkpoint());
             writing.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         }
-        let shared = &self.machine.shared;
-        let state = shared.state.lock();
-        Ok(Snapshot { meta: state.durable.clone(), snapshot: shared.store.snapshot() })
+        let meta = self.machine.shared.state.lock().durable.clone();
+        Ok(Snapshot { meta, ..self.machine.newest() })
     }
 }
 

@@ -57,6 +57,7 @@ pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, pati
         announced: None,
         learners: BTreeMap::new(),
         joint_since: None,
+        followers: Vec::new(),
     };
     loop {
         let leads = state.core.leads();
@@ -70,6 +71,7 @@ pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, pati
         } else {
             state.learners.clear();
             state.joint_since = None;
+            state.core.mark_duty.renew();
         }
         if let Some(own) = &mut state.own {
             own.address.clone_from(&moves.borrow_and_update());
@@ -99,6 +101,8 @@ struct MembershipReconciler {
     /// When this leader first saw each learner.
     learners: BTreeMap<u64, Instant>,
     joint_since: Option<Instant>,
+    /// The members that answered this leader at its last look.
+    followers: Vec<u64>,
 }
 
 impl MembershipReconciler {
@@ -115,6 +119,11 @@ impl MembershipReconciler {
         let members = self.core.members_here();
         if members.len() < 2 {
             return;
+        }
+        // A virtual machine that returns with its memory needs no election. Only its lost connections show the new timeline.
+        let followers = Vec::from_iter(members.iter().filter(|member| member.reachable()).map(|member| member.id));
+        if std::mem::replace(&mut self.followers, followers) != self.followers {
+            self.core.mark_duty.renew();
         }
         if self.leave_failing_disk().await {
             return;

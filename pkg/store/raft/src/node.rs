@@ -21,6 +21,7 @@ use crate::discovery::keep_searching;
 use crate::disk::{Disk, RealDisk};
 use crate::election::run_timers;
 use crate::errors::ProposeError;
+use crate::forks::{ForkWatch, OutdatedServer};
 use crate::history::keep_history_small;
 use crate::identity::MemberIdentity;
 use crate::integrity::keep_watch;
@@ -34,7 +35,6 @@ use crate::peer::{Member, PeerDialer, PeerLinks, Peers, TcpDialer};
 use crate::serving::{PeerListener, PeerService};
 use crate::stand_back::keep_judging;
 use crate::start::{become_ready, form, load, not_ready, start_raft};
-use crate::timeline::{OutdatedServer, Timeline};
 use crate::timing::Timeouts;
 use crate::types::PeerNode;
 use crate::types::TypeConfig;
@@ -113,14 +113,13 @@ impl Node {
         let loaded = started.elapsed();
         let timeouts = Arc::new(Timeouts::new(config.timing));
         let name = config.peers.as_ref().map(|peers| peers.name.clone()).unwrap_or_default();
-        let timeline = Arc::new(Timeline::new(log.clone(), name));
-        let links = (config.peers.as_ref()).map(|peers| {
-            PeerLinks::new(&peers.client, dial, identity.clone(), timeouts.clone(), Some(timeline.clone()))
-        });
-        let peers = Peers { links, integrity_state: Arc::default(), timeouts, timeline };
+        let forks = Arc::new(ForkWatch::new(log.clone(), machine.clone(), name));
+        let links = (config.peers.as_ref())
+            .map(|peers| PeerLinks::new(&peers.client, dial, identity.clone(), timeouts.clone(), Some(forks.clone())));
+        let peers = Peers { links, integrity_state: Arc::default(), timeouts, forks };
         let raft = start_raft(&config, identity.id(), peers.clone(), log.clone(), machine.clone()).await?;
         let core = MemberCore::new(&config, raft, machine, log, identity, peers);
-        core.timeline.set_voters(core.voter_set());
+        core.forks.set_voters(core.voter_set());
         let server = config.peers.as_ref().map(|peers| PeerListener::start(peers, PeerService::new(core.clone())));
         let node = Self { core, server, tasks: Mutex::default(), directory: Mutex::new(directory) };
         node.follow_membership();
@@ -156,6 +155,11 @@ impl Node {
     /// The cluster's identity; none for a joiner that has not been contacted yet.
     pub fn cluster_id(&self) -> Option<u64> {
         self.core.identity.cluster()
+    }
+
+    /// Returns when each other member has answered a comparison, and none has shown that this one is outdated.
+    pub fn meet_others(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.core.meet_others())
     }
 
     /// The cluster's previous numbers, from before it was restored or reset, newest first.
@@ -492,7 +496,7 @@ impl Node {
         let adapt = move |core: &MemberCore| {
             let nodes = core.nodes();
             core.identity.note_listed(core.listed());
-            core.timeline.set_voters(core.voter_set());
+            core.forks.set_voters(core.voter_set());
             let alone = nodes.len() == 1 && nodes.contains_key(&core.identity.id());
             core.alone.store(alone, Ordering::Release);
             if let Some(links) = &core.links {

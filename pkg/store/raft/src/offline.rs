@@ -12,9 +12,8 @@ use std::sync::Arc;
 use futures::executor::block_on;
 use futures::future::BoxFuture;
 use mvcc::Store;
-use openraft::RaftLogReader;
-use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorage;
+use timeline::Timeline;
 
 use crate::checkpoint::{self, CheckpointError, CheckpointMeta, LoadedCheckpoint};
 use crate::config::Config;
@@ -24,7 +23,7 @@ use crate::identity::MemberIdentity;
 use crate::log::{LogConfig, LogStore, accept_lost_end};
 use crate::overlay::OverlayDisk;
 use crate::peer::{PeerLinks, TcpDialer};
-use crate::start::load;
+use crate::start::{load, unreadable_log};
 use crate::timing::{Timeouts, Timing};
 use crate::types::{LogId, Membership, PeerNode, StoredMembership, Vote};
 pub use crate::verdict::{record_verdict, verdict};
@@ -41,6 +40,12 @@ pub struct StoreOwner {
     pub cluster: Option<u64>,
     /// The cluster's previous numbers, from before it was restored or reset, newest first.
     pub earlier: Vec<u64>,
+}
+
+impl StoreOwner {
+    pub fn timeline(&self) -> Option<Timeline> {
+        Some(Timeline::new(self.cluster?, &self.earlier))
+    }
 }
 
 impl From<&FormatMarker> for StoreOwner {
@@ -124,19 +129,8 @@ fn read_on(directory: DataDirectory, disk: Arc<dyn Disk>) -> Result<OfflineStore
     let path = &directory.path().to_owned();
     let store = Store::new(mvcc::HistoryLimits::default());
     let (log, machine) = load(&Config::new(path), &disk, store.clone())?;
-    let end = log.last_log_id().map_or(0, |id| id.index() + 1);
-    let mut next = machine.applied().map_or(0, |id| id.index() + 1);
-    let mut reader = log.clone();
-    while next < end {
-        let entries = block_on(reader.limited_get_log_entries(next, end));
-        let entries = entries.map_err(|error| OpenError::io(path, error))?;
-        let Some(last) = entries.last().map(RaftEntry::index) else {
-            let detail = format!("entry {next} is missing from the log");
-            return Err(OpenError::Corrupt { path: path.to_owned(), detail });
-        };
-        next = last + 1;
-        machine.apply_all(entries.iter());
-    }
+    let replayed = log.visit(machine.applied(), log.last_log_id(), |entries| drop(machine.apply_all(entries.iter())));
+    replayed.map_err(|error| unreadable_log(path, error))?;
     let membership = machine.membership();
     machine.close();
     log.close();
@@ -200,7 +194,8 @@ fn write_checkpoint(
     let nodes = BTreeMap::from([(member, PeerNode::default())]);
     let members = Membership::new(vec![BTreeSet::from([member])], nodes).map_err(io::Error::other)?;
     let members = StoredMembership::new(Some(first), members);
-    let meta = CheckpointMeta { applied: Some(first), membership: members, revision: state.revision().get() };
+    let revision = state.revision().get();
+    let meta = CheckpointMeta { applied: Some(first), membership: members, revision, ..CheckpointMeta::default() };
     let checkpoint = LoadedCheckpoint::open(disk.clone())?;
     checkpoint.replace(&meta, state)?;
     checkpoint.close();

@@ -25,6 +25,13 @@ pub(crate) fn not_ready(path: &Path, error: &dyn std::fmt::Display) -> OpenError
     OpenError::NotReady { path: path.to_owned(), detail: error.to_string() }
 }
 
+pub(crate) fn unreadable_log(path: &Path, error: std::io::Error) -> OpenError {
+    match error.kind() {
+        std::io::ErrorKind::InvalidData => OpenError::Corrupt { path: path.to_owned(), detail: error.to_string() },
+        _ => OpenError::io(path, error),
+    }
+}
+
 /// Reads the checkpoint and the log and checks that they belong together.
 pub(crate) fn load(
     config: &Config,
@@ -75,6 +82,9 @@ pub(crate) fn load(
         )));
     }
     log.note_committed(applied);
+    // These entries are applied only with a leader, and the comparison with that leader comes first.
+    let marks = log.visit(applied, log.committed(), |entries| machine.read_marks(entries));
+    marks.map_err(|error| unreadable_log(path, error))?;
     Ok((log, machine))
 }
 
@@ -119,7 +129,7 @@ pub(crate) async fn start_raft(
         heartbeat_interval: limit,
         election_timeout_min: limit + 1,
         election_timeout_max: limit + 2,
-        // A follower that returns with an earlier copy of its disk gets the missing entries again. `timeline` guards the rest.
+        // A follower that returns with an earlier copy of its disk gets the missing entries again. `forks` guards the rest.
         allow_log_reversion: Some(true),
         // Checkpoints depend on the size of the log, not on openraft's count of entries.
         snapshot_policy: SnapshotPolicy::Never,

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use openraft::impls::leader_id_std;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::marks::Marks;
+
 openraft::declare_raft_types!(
     /// The types of the one Raft group.
     pub(crate) TypeConfig:
@@ -24,8 +26,15 @@ pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<u64, PeerNode>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, mvcc::Snapshot>;
+pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, MarkedState>;
 pub(crate) type IoFlushed = openraft::storage::IOFlushed<TypeConfig>;
+
+/// A state on its way to another member, with the marks of the log that has led to it.
+#[derive(Clone)]
+pub(crate) struct MarkedState {
+    pub(crate) state: mvcc::Snapshot,
+    pub(crate) marks: Marks,
+}
 
 /// A member as the group knows it.
 ///

@@ -14,6 +14,11 @@ impl Storage {
         self.node().ready(within).await.map_err(|error| StorageError::from_read(&error))
     }
 
+    /// Returns when each other server has answered since the start, and none has shown that this one is outdated.
+    pub async fn meet_others(&self) {
+        self.node().meet_others().await;
+    }
+
     /// This server's identity in the group. It is stored in its data directory and never reused.
     pub fn node_id(&self) -> u64 {
         self.node().id()

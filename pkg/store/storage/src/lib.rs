@@ -39,8 +39,8 @@ pub use list::{ListOptions, ListRevision, Predicate, StoredPage};
 pub use mvcc::{EventKind, Revision};
 pub use object::{CompanionWrite, NewObject, StoredObject};
 pub use raft::{
-    Answerer, AskError, EraseError, FileProblem, IntegrityReport, Member, MemberRoster, OpenError, OutdatedServer,
-    PEER_SERVER_NAME, PacketLoss, PeerConfig, StateReport, Timing, VerifiedFile, verify,
+    Answerer, AskError, EraseError, FileProblem, IntegrityReport, KeepState, Member, MemberRoster, OpenError,
+    OutdatedServer, PEER_SERVER_NAME, PacketLoss, PeerConfig, StateReport, Timing, VerifiedFile, verify,
 };
 pub use resource_version::{InvalidResourceVersion, ResourceVersion};
 pub use storage::{Config, MemberMemory, Statistics, Storage};

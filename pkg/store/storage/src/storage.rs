@@ -40,6 +40,8 @@ pub struct Config {
     pub join: bool,
     /// This server wants no vote.
     pub non_voting: bool,
+    /// Gets the state before the leader's replaces it, if it may have writes that the leader lacks.
+    pub keep_state: Option<raft::KeepState>,
     /// Memory limit for the objects and their history, in bytes; 0 for no limit.
     pub quota_bytes: u64,
     /// The memory of this server. That of the smallest one lowers the limit.
@@ -68,6 +70,7 @@ impl Config {
             peers: None,
             join: false,
             non_voting: false,
+            keep_state: None,
             quota_bytes: 0,
             memory: None,
             quota_exempt: Vec::new(),
@@ -140,6 +143,7 @@ impl Storage {
         node.peers = config.peers;
         node.join = config.join;
         node.non_voting = config.non_voting;
+        node.keep_state = config.keep_state;
         node.timing = config.timing;
         node.version = config.version;
         node.quota_bytes = config.quota_bytes;

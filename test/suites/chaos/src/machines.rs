@@ -199,8 +199,10 @@ impl Machines {
         self.hosts[..SERVERS].iter_mut().try_for_each(Host::kill)?;
         let snapshot = fs::read_dir(file(0, "data/snapshots"))?.next().context("there is no snapshot")??.path();
         self.hosts[0].coracle(&format!("snapshot restore {}", snapshot.display()))?;
-        for (host, flag) in self.hosts.iter_mut().zip(["", " --resync", " --resync"]) {
-            host.launch(&format!("{}{flag}", host.launched()))?;
+        let door = self.hosts[0].door()?;
+        for (number, host) in self.hosts[..SERVERS].iter_mut().enumerate() {
+            let line = host.launched().to_owned();
+            if number == 0 { host.launch(&line) } else { host.rejoin(&door, &line) }?;
             let ready = "get --raw /readyz";
             host.kubectl()?.until(ready, |answer| answer == "ok")?;
         }

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use crate::api::{Api, TRUST};
 use crate::history::{Happening, History, LogText};
-use crate::host::{Host, NODES, VIP};
+use crate::host::{Host, NODES, RETIRED, VIP};
 use crate::ledger::Ledger;
 use crate::plan::Form;
 use crate::planted::{PlantedBug, VERDICT_FILE};
@@ -53,6 +53,8 @@ pub struct Cluster {
     pub form: Form,
     /// The servers come first.
     pub hosts: Vec<Host>,
+    /// No fault concerns it.
+    pub retired: Host,
     /// One for each server, as soon as the first has made its keys.
     apis: OnceCell<Vec<Api>>,
     /// The administrator does one task at a time.
@@ -81,6 +83,7 @@ impl Cluster {
             bug,
             form,
             hosts: form.servers().iter().chain(&NODES).map(|number| Host::new(*number, form, hardware)).collect(),
+            retired: Host::new(RETIRED, form, hardware),
             apis: OnceCell::new(),
             administrator: Mutex::default(),
             history,
@@ -108,22 +111,36 @@ impl Cluster {
         api.get_text("/readyz").await.is_ok()
     }
 
-    /// The second and the third server join in turn, or at the same time.
-    pub async fn start(self: &Rc<Self>, join_in_turn: bool) -> Result<()> {
+    /// Gives each machine its service. All are off.
+    pub fn install(self: &Rc<Self>) -> Result<()> {
         fs::write(paths::path("audit.yaml"), AUDIT_POLICY)?;
-        for position in 0..self.hosts.len() {
+        for position in 0..=self.hosts.len() {
             let cluster = self.clone();
-            spawn_local(async move { cluster.keep_service(&cluster.hosts[position]).await.expect("a service starts") });
+            spawn_local(async move {
+                let host = cluster.hosts.get(position).unwrap_or(&cluster.retired);
+                cluster.keep_service(host).await.expect("a service starts");
+            });
         }
+        Ok(())
+    }
 
-        let first = &self.hosts[0];
-        self.change(first, |hardware| hardware.is_off = false)?;
-        while !first.disk().join("kubeconfig").exists() {
+    /// Waits until the server has created its cluster. From then on, new clients trust only that one.
+    pub async fn trust(&self, server: &Host) -> Result<Api> {
+        while !server.disk().join("kubeconfig").exists() {
             sleep(Duration::from_millis(100)).await;
         }
+        server.creates_cluster.set(false);
         for name in TRUST {
-            fs::copy(first.disk().join("server/tls").join(name), paths::path(name))?;
+            fs::copy(server.disk().join("server/tls").join(name), paths::path(name))?;
         }
+        Api::at(server.id.address())
+    }
+
+    /// The second and the third server join in turn, or at the same time.
+    pub async fn start(self: &Rc<Self>, join_in_turn: bool) -> Result<()> {
+        let first = &self.hosts[0];
+        self.change(first, |hardware| hardware.is_off = false)?;
+        self.trust(first).await?;
 
         let apis = self.servers().iter().map(|server| Api::at(server.id.address())).collect::<Result<_>>()?;
         for position in 0..self.apis.get_or_init(|| apis).len() {
@@ -156,6 +173,7 @@ impl Cluster {
     pub fn wipe(&self, server: &Host, other: &Host) -> Result<()> {
         disks::wipe(&server.disk())?;
         server.is_blank.set(true);
+        server.creates_cluster.set(self.bug == Some(PlantedBug::KeepsClusterInit));
         if !self.form.has_vip() {
             server.joins.set(Some(other.id.address()));
         }

@@ -21,10 +21,19 @@ pub enum Success {
     KeysRotated,
     RemedyByReset,
     RemedyByRejoin,
+    LogOutgrown,
+    RetiredClusterWaited,
 }
 
 impl Success {
-    const ALL: [Self; 4] = [Self::SettingsChanged, Self::KeysRotated, Self::RemedyByReset, Self::RemedyByRejoin];
+    const ALL: [Self; 6] = [
+        Self::SettingsChanged,
+        Self::KeysRotated,
+        Self::RemedyByReset,
+        Self::RemedyByRejoin,
+        Self::LogOutgrown,
+        Self::RetiredClusterWaited,
+    ];
 }
 
 /// Tells the campaign. It takes the types that [`Coverage::new`] lists.

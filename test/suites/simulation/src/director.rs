@@ -18,6 +18,7 @@ use crate::kinds::Story;
 use crate::plan::{GROUP, Plan, Round};
 use crate::planted::PlantedBug;
 use crate::random::seeded;
+use crate::rules::keeps_vip;
 use crate::stories::Stories;
 use crate::{coverage, faults, ledger, ledger_writer, rules};
 
@@ -41,6 +42,15 @@ pub fn run(seed: u64, bug: Option<PlantedBug>) -> Result<()> {
 }
 
 pub async fn play(cluster: &Rc<Cluster>, plan: &Plan, seed: u64) -> Result<()> {
+    cluster.install()?;
+    // Of two seeds, at least one has a virtual IP.
+    let retired = (plan.form.has_vip() && seed % GROUP < 2).then_some(&cluster.retired);
+    if let Some(retired) = retired {
+        timeout(PHASE_LIMIT, keeps_vip::retire(cluster, retired))
+            .await
+            .context("the first cluster does not start")??;
+    }
+
     let joins = cluster.servers()[1..].iter().map(|it| faults::disturb_join(cluster, it, seeded((seed, &it.name))));
     let join_in_turn = seeded((seed, "joins")).random();
     let start = async { tokio::try_join!(cluster.start(join_in_turn), try_join_all(joins)) };
@@ -49,6 +59,9 @@ pub async fn play(cluster: &Rc<Cluster>, plan: &Plan, seed: u64) -> Result<()> {
 
     let api = Api::of_servers(plan.form.servers(), "admin")?;
     ledger::create_namespace(&api).await?;
+    if let Some(retired) = retired {
+        keeps_vip::check(cluster, retired).await.context("keeps_vip")?;
+    }
     let stories = Stories::begin(cluster, &Story::deal(seed), seed).await?;
 
     for (number, round) in plan.rounds.iter().enumerate() {

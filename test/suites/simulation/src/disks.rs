@@ -30,9 +30,15 @@ pub fn replace(disk: &Path, image: &Path) -> io::Result<()> {
     fs::rename(image, disk)
 }
 
+/// Leaves only a manifest, as a new installation by Ansible does.
 pub fn wipe(disk: &Path) -> io::Result<()> {
     fs::remove_dir_all(disk)?;
-    fs::create_dir(disk)
+    let manifests = disk.join("server/manifests");
+    fs::create_dir_all(&manifests)?;
+    fs::write(
+        manifests.join("shop.yaml"),
+        "{apiVersion: v1, kind: ConfigMap, metadata: {name: shop, namespace: default}}",
+    )
 }
 
 /// The server that a store's verdict names as the one with the newer data. The error of each start names it too.

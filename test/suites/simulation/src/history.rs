@@ -16,7 +16,7 @@ pub enum LogText {
     Stops,
     RestartsForSettings,
     IsAskedToAdmit,
-    Founds,
+    Creates,
     TakesVip,
     Replaced,
     WentBack,
@@ -28,7 +28,7 @@ impl LogText {
         Self::Stops,
         Self::RestartsForSettings,
         Self::IsAskedToAdmit,
-        Self::Founds,
+        Self::Creates,
         Self::TakesVip,
         Self::Replaced,
         Self::WentBack,
@@ -41,7 +41,7 @@ impl LogText {
             Self::Stops => &["stopping; containers keep running"],
             Self::RestartsForSettings => &["restarting for new settings of the cluster"],
             Self::IsAskedToAdmit => &["requests to join"],
-            Self::Founds => &["founding one"],
+            Self::Creates => &["no cluster has the virtual IP"],
             Self::TakesVip => &["taking a virtual IP"],
             Self::Replaced => {
                 &["reset or restored without this server", "from before its cluster was reset or restored"]
@@ -173,9 +173,7 @@ pub fn timelines(records: &[Record]) -> Vec<&[Record]> {
     let mut found = Vec::new();
     let (mut begin, mut act) = (Some(0), 0);
     for (position, record) in records.iter().enumerate() {
-        // A blank server that is cut off founds a cluster with leaders of its own.
-        let founds_again = record.what.has(LogText::Founds) && begin.is_some_and(|begin| begin < act);
-        if founds_again || record.what == Happening::Forked {
+        if record.what == Happening::Forked {
             found.extend(begin.take().map(|begin| &records[begin..act]));
         }
         match record.what {

@@ -17,6 +17,8 @@ use crate::paths;
 use crate::plan::Form;
 
 pub const NODES: [u8; 3] = [4, 5, 6];
+/// The machine of an earlier cluster with the same virtual IP.
+pub const RETIRED: u8 = 7;
 pub const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 10);
 pub const TOKEN: &str = "only-in-a-simulation";
 /// A service that takes longer to stop is killed.
@@ -38,6 +40,8 @@ pub struct Host {
     /// Whether it has the flag `--non-voting`. A server that has taken over keeps the flag, and votes.
     pub joins_without_vote: Cell<bool>,
     pub votes: Cell<bool>,
+    /// Whether it has the flag `--cluster-init`.
+    pub creates_cluster: Cell<bool>,
     /// A fault has it.
     pub is_taken: Cell<bool>,
     /// The cluster was reset or restored without it, and it has not joined again.
@@ -57,7 +61,7 @@ impl Host {
     pub fn new(number: u8, form: Form, hardware: Hardware) -> Self {
         let first = MachineId(form.servers()[0]);
         let joins = match form {
-            _ if number == first.0 => None,
+            _ if [first.0, RETIRED].contains(&number) => None,
             Form::ThreeServers => Some(first.address()),
             Form::ThreeServersAtVip => None,
             Form::TwoMachines => Some(VIP),
@@ -69,6 +73,7 @@ impl Host {
             joins: Cell::new(joins),
             joins_without_vote: Cell::new(joins == Some(VIP)),
             votes: Cell::new(joins != Some(VIP)),
+            creates_cluster: Cell::new([first.0, RETIRED].contains(&number)),
             is_taken: Cell::default(),
             is_dropped: Cell::default(),
             is_blank: Cell::default(),
@@ -111,6 +116,7 @@ impl Host {
         command.arg(paths::path("audit.yaml"));
         command.args(form.has_vip().then(|| format!("--vip={VIP}")));
         command.args(self.joins.get().map(|address| format!("--server={}", url_of(address))));
+        command.args(self.creates_cluster.get().then_some("--cluster-init"));
         command.args(self.joins_without_vote.get().then_some("--non-voting"));
         command
     }

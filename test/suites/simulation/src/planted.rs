@@ -22,8 +22,8 @@ pub enum PlantedBug {
     SkipsDirectorySync,
     /// An outdated server forgets that when it ends.
     ForgetsVerdict,
-    /// Servers do not tell a blank one that their cluster exists.
-    HidesCluster,
+    /// A server with a blank disk is told to create a cluster.
+    KeepsClusterInit,
 }
 
 impl PlantedBug {
@@ -36,8 +36,7 @@ impl PlantedBug {
         match self {
             Self::SkipsLogSync => Some(Defect::IgnoresDataSyncs),
             Self::SkipsDirectorySync => Some(Defect::IgnoresDirectorySyncs),
-            Self::HidesCluster => Some(Defect::LosesFrames),
-            Self::ForgetsVerdict => None,
+            Self::ForgetsVerdict | Self::KeepsClusterInit => None,
         }
     }
 
@@ -47,7 +46,7 @@ impl PlantedBug {
             // A server finds its files damaged, or is back at its old data.
             Self::SkipsLogSync | Self::SkipsDirectorySync => "settles",
             Self::ForgetsVerdict => "stands_back",
-            Self::HidesCluster => "no_empty_cluster",
+            Self::KeepsClusterInit => "no_empty_cluster",
         }
     }
 
@@ -62,7 +61,7 @@ impl PlantedBug {
             Self::SkipsDirectorySync | Self::ForgetsVerdict => {
                 (Form::TwoMachines, around(ActKind::Reset, Fault::PowerCut))
             }
-            Self::HidesCluster => (Form::ThreeServersAtVip, around(ActKind::BlankDisk, Fault::PowerCut)),
+            Self::KeepsClusterInit => (Form::ThreeServersAtVip, around(ActKind::BlankDisk, Fault::PowerCut)),
         };
         Plan { form, rounds: vec![round] }
     }

@@ -12,7 +12,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use simulated_kernel::{Kernel, MachineId, ROOT};
 
 use crate::coverage;
-use crate::host::NODES;
+use crate::host::{NODES, RETIRED};
 use crate::paths::path;
 use crate::plan::Form;
 use crate::planted::PlantedBug;
@@ -32,7 +32,12 @@ pub fn run(seed: u64, bug: Option<PlantedBug>, trace: Option<&Path>) -> Result<(
     setrlimit(Resource::Cpu, Rlimit { current: Some(CPU_SECONDS_MAX), maximum: Some(2 * CPU_SECONDS_MAX) })?;
     rustix::system::sethostname(b"simulation")?;
     ["/run", "/etc/coracle", "/var/lib/coracle"].into_iter().try_for_each(hide)?;
-    Form::ThreeServers.servers().iter().chain(&NODES).for_each(|number| make_network(MachineId(*number)));
+    Form::ThreeServers
+        .servers()
+        .iter()
+        .chain(&NODES)
+        .chain(&[RETIRED])
+        .for_each(|number| make_network(MachineId(*number)));
     // A server that takes the virtual IP starts `nft`, which must not depend on this machine. It cannot be missing, because
     // the signal for a child that never gets its program would wake a thread out of turn.
     hide("/usr/sbin")?;

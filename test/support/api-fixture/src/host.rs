@@ -24,6 +24,10 @@ impl apiserver::ClusterAdminApi for FakeHost {
         self.authority.clone()
     }
 
+    fn answer_challenge(&self, _: &str) -> Option<String> {
+        None
+    }
+
     fn config(&self) -> Value {
         serde_json::json!({ "kind": "config" })
     }

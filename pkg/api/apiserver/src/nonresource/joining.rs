@@ -29,7 +29,7 @@ type JoinCall = Extension<AdminCall<Arc<dyn ClusterAdminApi>>>;
 
 static ROUTER: LazyLock<AdminRouter> = LazyLock::new(|| {
     AdminRouter::default()
-        .route(AUTHORITY_PATH, get(async |call: JoinCall| respond::text(StatusCode::OK, call.api.authority())))
+        .route(AUTHORITY_PATH, get(authority))
         .route(CONFIG_PATH, get(async |call: JoinCall| reply(call.api.config())))
         .route(SERVERS_PATH, get(async |call: JoinCall| reply(call.api.servers().await?)).post(admit_server))
         .route(&server_path(NAME), post(add_server).delete(remove_server))
@@ -61,6 +61,15 @@ pub fn not_yet(server: &ServerState, parts: &Parts) -> Option<ApiError> {
     }
     let again = StatusDetails { retry_after_seconds: 1, ..StatusDetails::default() };
     Some(ApiError::service_unavailable("the server is starting").with_details(again))
+}
+
+/// The servers' CA, or the answer to a challenge of a machine that has got it already.
+async fn authority(call: JoinCall, parts: Parts) -> HandlerResult {
+    let text = match parts.headers.get(pki::TokenChallenge::HEADER) {
+        None => Some(call.api.authority()),
+        Some(challenge) => challenge.to_str().ok().and_then(|challenge| call.api.answer_challenge(challenge)),
+    };
+    Ok(respond::text(StatusCode::OK, text.ok_or_else(|| ApiError::new(401, "Unauthorized", "unknown token"))?))
 }
 
 /// Compares settings, and returns the keys that all servers share.

@@ -13,6 +13,9 @@ pub trait ClusterAdminApi: Send + Sync {
     /// The certificate of the servers' CA, PEM.
     fn authority(&self) -> String;
 
+    /// Proves to a joining machine that this server knows its token. `None` if it does not.
+    fn answer_challenge(&self, challenge: &str) -> Option<String>;
+
     /// The settings that an agent needs.
     fn config(&self) -> Value;
 

@@ -3,6 +3,7 @@
 
 mod bearer;
 pub mod bootstrap_token;
+pub mod former_tokens;
 pub mod join_token;
 mod static_token;
 mod x509;

@@ -1,9 +1,11 @@
 //! `coracle machine rejoin`: checks that the cluster would take this machine, sets its old data aside, and restarts it.
+//!
+//! It refuses before it stops anything.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use admin_api::paths::{CONFIG_PATH, SERVERS_PATH};
+use admin_api::paths::SERVERS_PATH;
 use admin_api::servers::ServerList;
 use anyhow::{Context as _, bail, ensure};
 use client::raw;
@@ -11,11 +13,10 @@ use component_base::clock::{Clock as _, SystemClock};
 use config::joining::TokenOptions;
 use config::machine::RejoinOptions;
 use join::ClusterClient;
-use join::protocol::{ClusterInfoResponse, ClusterTimeline};
+use join::protocol::ClusterTimeline;
 use join::redirection::{self, JoinRedirection};
-use membership::departure::{self, Departure, DepartureError};
-use membership::unused::StoreContents;
-use membership::{StartError, Verdict};
+use membership::{StartError, Verdict, departure};
+use timeline::{Relation, Timeline};
 
 use super::local_data;
 use crate::local_service::{LocalService, until};
@@ -23,10 +24,11 @@ use crate::question::{ask, is_at_terminal};
 
 /// The time for the other servers to elect a leader.
 const ELECTION_LIMIT: Duration = Duration::from_secs(15);
-/// How long this machine's server may take to describe its store.
+/// How long this machine's server may take to list the servers.
 const LOCAL_LIMIT: Duration = Duration::from_secs(10);
 /// A member gives its name to a new one after five seconds of silence.
 const SILENCE: Duration = Duration::from_secs(7);
+const WRONG_MACHINE: &str = "Run this command on the machine that has to join. If that is this one, first run `coracle server remove` on another server";
 
 struct Rejoin {
     service: LocalService,
@@ -35,9 +37,6 @@ struct Rejoin {
     token: String,
     cluster: ClusterClient,
     timeline: ClusterTimeline,
-    has_applications: bool,
-    /// The command has a token of its own, instead of that of this machine.
-    is_token_given: bool,
     is_confirmed: bool,
 }
 
@@ -70,20 +69,10 @@ fn known_token(service: &LocalService) -> anyhow::Result<Option<String>> {
     Ok(token.filter(|token| !token.is_empty()))
 }
 
-/// What this server's store has in it. A running server is asked, as its cluster may need it for a quorum.
-async fn store_contents(data_dir: &Path) -> Option<StoreContents> {
-    let Ok(client) = server::local_access::client(data_dir).await else { return StoreContents::read(data_dir).await };
-    let asking = async {
-        let servers: ServerList = raw::get_object(&client, SERVERS_PATH).await.ok()??;
-        let info: Option<ClusterInfoResponse> = raw::get_object(&client, CONFIG_PATH).await.ok().flatten();
-        let others = servers.members.into_iter().filter(|member| member.id != servers.answered_by);
-        Some(StoreContents {
-            has_applications: info.is_none_or(|info| info.has_applications),
-            is_unused: false,
-            peers: others.map(|member| member.address).collect(),
-        })
-    };
-    tokio::time::timeout(LOCAL_LIMIT, asking).await.ok()?
+/// The servers as this machine's one knows them, if it runs.
+async fn own_list(data_dir: &Path) -> Option<ServerList> {
+    let client = server::local_access::client(data_dir).await.ok()?;
+    tokio::time::timeout(LOCAL_LIMIT, raw::get_object(&client, SERVERS_PATH)).await.ok()?.ok()?
 }
 
 /// The kernel of a server that has just ended keeps the virtual IP for some seconds, and refuses connections to it.
@@ -98,12 +87,6 @@ async fn find_cluster(url: &str, token: &str, is_token_given: bool, is_vip: bool
         }
         found => Ok(found?),
     }
-}
-
-/// Whether this machine's server runs, and has a quorum.
-async fn is_ready_here(data_dir: &Path) -> bool {
-    let Ok(client) = server::local_access::client(data_dir).await else { return false };
-    matches!(tokio::time::timeout(LOCAL_LIMIT, raw::get(&client, "/readyz")).await, Ok(Ok(_)))
 }
 
 impl Rejoin {
@@ -138,12 +121,11 @@ impl Rejoin {
         };
 
         let cluster = find_cluster(&url, &token, is_token_given, at_vip.as_ref() == Some(&url)).await?;
-        let ClusterInfoResponse { timeline, has_applications, .. } = cluster.cluster_info().await?;
+        let timeline = cluster.cluster_info().await?.timeline;
         if service.role() == "server" {
             cluster.check_server_token().await?;
         }
-        let is_confirmed = options.yes;
-        Ok(Self { service, data_dir, url, token, cluster, timeline, has_applications, is_token_given, is_confirmed })
+        Ok(Self { service, data_dir, url, token, cluster, timeline, is_confirmed: options.yes })
     }
 
     async fn prepare_server(&self) -> anyhow::Result<()> {
@@ -153,24 +135,28 @@ impl Rejoin {
         let is_member = own.as_ref().is_none_or(|own| self.timeline.members.contains(&own.member));
         let has_data = directory.has_files() && !directory.is_joining();
 
+        let timelines = own.and_then(|own| own.timeline()).zip(self.timeline.timeline());
+        if let Some((own, destination)) = timelines.as_ref().filter(|_| has_data) {
+            self.check_departure(own, destination)?;
+        }
+        self.check_is_spare(is_member).await.context("nothing was changed")?;
         if has_data {
-            if let Some(own) = &own {
-                self.check_departure(own).await?;
-            }
-            let ours = own.as_ref().and_then(|own| own.cluster);
-            if ours.is_some_and(|id| self.timeline.earlier.contains(&id)) {
-                println!("The cluster was restored or reset. Changes that it lacks stay in this server's old data.");
-            } else if ours.is_some() && ours != self.timeline.cluster {
-                self.print_other_cluster()?;
+            match timelines.map(|(own, destination)| own.compare(&destination)) {
+                None | Some(Relation::Same) => {}
+                Some(Relation::Behind) => {
+                    println!(
+                        "The cluster was restored or reset. Changes that it lacks stay in this server's old data."
+                    );
+                }
+                Some(_) => self.print_other_cluster()?,
             }
             self.confirm(&format!("Set this server's store and keys aside, and join {}?", self.url))?;
         }
 
         self.service.stop().await?;
-        if let Err(error) = self.check_works_alone(is_member).await {
-            // An outdated server would only end again, and its error would hide this one.
-            let is_outdated = matches!(membership::recorded_verdict(&self.data_dir), Ok(Some(_)));
-            if self.service.can_start() && !is_outdated {
+        // Another server may have failed since the check.
+        if is_member && let Err(error) = self.check_is_ready(is_member).await {
+            if self.service.can_start() {
                 self.service.start_until(false, async || Ok(())).await.with_context(|| format!("{error:#}"))?;
             }
             return Err(error);
@@ -180,7 +166,7 @@ impl Rejoin {
         // Without data and without this request, a start would begin a new cluster.
         JoinRedirection::request(&self.data_dir, &self.url, &self.token)?;
         if has_data {
-            let aside = backup::restore::set_aside(&self.data_dir, SystemClock.wall().as_secs())?;
+            let aside = membership::reset::set_aside(&self.data_dir)?;
             println!("The server has stopped; {aside}.");
         }
         if has_data && is_member {
@@ -190,30 +176,11 @@ impl Rejoin {
     }
 
     /// `--yes` does not answer this, because a script or a person in a hurry does not know who has the address.
-    async fn check_departure(&self, own: &membership::StoreOwner) -> anyhow::Result<()> {
-        let mut departure = Departure {
-            own,
-            has_applications: true,
-            destination: &self.timeline,
-            destination_has_applications: self.has_applications,
-            is_chosen: false,
-        };
-        let is_stranger = !departure::are_related(own, &self.timeline);
-        let mut is_reinstalled_peer = false;
-        if is_stranger && let Some(contents) = store_contents(&self.data_dir).await {
-            is_reinstalled_peer = contents.has_applications
-                && departure::is_of_reinstalled_peer(&self.data_dir, &contents.peers, &self.url, &self.token)?
-                && is_ready_here(&self.data_dir).await;
-            departure.has_applications = contents.has_applications;
-            departure.is_chosen =
-                self.is_token_given && departure::is_distinct(&self.data_dir, &contents.peers, &self.url, &self.token)?;
-        }
-        let Some(error) = departure.check().err().or(is_reinstalled_peer.then_some(DepartureError::ReinstalledPeer))
-        else {
-            return Ok(());
-        };
+    fn check_departure(&self, own: &Timeline, destination: &Timeline) -> anyhow::Result<()> {
+        let is_named = pki::JoinToken::parse(&self.token)?.ca_hash.is_some();
+        let Err(error) = departure::check(own, destination, is_named) else { return Ok(()) };
 
-        let finding = format!("{}: {error}. Run this command on the servers of that cluster instead", self.url);
+        let finding = format!("{}: {error}", self.url);
         if !self.is_confirmed && is_at_terminal() {
             eprintln!("{finding}.");
             ensure!(ask("Join that cluster anyway?"), "nothing was changed");
@@ -226,8 +193,22 @@ impl Rejoin {
         )
     }
 
-    /// The URL may have led to this very server, or the others may need its vote.
-    async fn check_works_alone(&self, is_member: bool) -> anyhow::Result<()> {
+    /// Fails unless the cluster can take a server while this one is stopped.
+    async fn check_is_spare(&self, is_member: bool) -> anyhow::Result<()> {
+        if is_member && let Some(list) = own_list(&self.data_dir).await {
+            ensure!(list.works_without_own(), "the other servers have no quorum without this one. {WRONG_MACHINE}");
+            let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
+            let own = list.members.iter().find(|member| member.id == list.answered_by).map(|own| host(&own.address));
+            ensure!(
+                own != Some(host(&join::server_address(&self.url)?)),
+                "{} is this server; give another as --server",
+                self.url
+            );
+        }
+        self.check_is_ready(is_member).await
+    }
+
+    async fn check_is_ready(&self, is_member: bool) -> anyhow::Result<()> {
         let client = self.cluster.with_token()?;
         let is_ready = async || Ok(tokio::time::timeout(ELECTION_LIMIT, raw::get(&client, "/readyz")).await??);
         if until(ELECTION_LIMIT, is_ready).await.is_ok() {
@@ -238,9 +219,7 @@ impl Rejoin {
             Ok(Some(StartError::Outdated(Verdict::WentBack { newer_server }))) => {
                 format!("First run `coracle server --cluster-reset` on {newer_server}")
             }
-            _ if is_member => "Run this command on the machine that has to join. If that is this one, first run \
-                               `coracle server remove` on another server"
-                .to_owned(),
+            _ if is_member => WRONG_MACHINE.to_owned(),
             _ => "`coracle status` on one of that cluster's servers says what it needs".to_owned(),
         };
         bail!("{} is not ready without this server, so the data stays. {advice}", self.url)

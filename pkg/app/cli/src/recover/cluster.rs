@@ -50,7 +50,7 @@ impl CheckedState {
         migrations::check(request.data_dir())?;
         let mut found =
             request.named_state(format!("coracle recover {}", request.goal()).trim_end(), backup::ALL_KEYS).await?;
-        crate::snapshot::revocations::keep(&mut found, &request.options.source).await;
+        crate::snapshot::revocations::keep(&mut found, &request.options).await;
         let keys = request.context.secret_keys(&found.archive)?;
         if let Some(key) = export::unreadable(&found.archive.state, keys.clone()).first() {
             bail!(RecoveryError::Undecryptable(key.clone()));

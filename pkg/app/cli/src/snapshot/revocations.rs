@@ -1,30 +1,28 @@
-//! Gives an older snapshot the revocations of the cluster's newest ones, so that its restore makes no kubeconfig valid again.
+//! Finds the newest snapshot beside the one that is restored, for its revocations.
 
 use std::path::Path;
 
 use backup::archive::SnapshotHeader;
 use backup::directory::ListedSnapshot;
-use backup::{Archive, KeyFilter, restore};
+use backup::{Archive, restore, revocations};
 use config::offsite::SourceOptions;
+use config::recover::RecoverOptions;
 
 use super::source::{SnapshotSource, open_bucket};
 
-/// The revocations are among the keys of a snapshot.
-const NO_OBJECTS: KeyFilter<'static> = &|_| false;
+const REPEAT: &str = "If you have replaced or revoked keys or tokens since this state, repeat that";
 
-/// Looks where the snapshot came from. A damaged newer snapshot is a common reason for the restore, so it only warns.
-pub async fn keep(found: &mut SnapshotSource, options: &SourceOptions) {
-    let outcome = async {
-        let Some(newest) = read_newest(found, options).await? else { return Ok(false) };
-        anyhow::Ok(pki::KeySet::keep_revocations(&mut found.archive.files, &newest.files)?)
-    };
-    match outcome.await {
-        Ok(true) => eprintln!("note: the administrator's kubeconfigs that were revoked after this state stay revoked"),
+/// Damage of the newer data is a common reason for the restore, so it only warns.
+pub async fn keep(found: &mut SnapshotSource, options: &RecoverOptions) {
+    let newest = read_newest(found, &options.source).await.unwrap_or_else(|error| {
+        eprintln!("warning: cannot read the newest snapshot for its revocations: {error:#}. {REPEAT}");
+        None
+    });
+    let key_file = options.secrets_encryption_key_file.as_deref();
+    match revocations::keep(&mut found.archive, newest.as_ref(), &options.places.data_dir, key_file) {
+        Ok(true) => eprintln!("note: the keys and tokens that were replaced or revoked after this state stay so"),
         Ok(false) => {}
-        Err(error) => eprintln!(
-            "warning: cannot look for later revocations: {error:#}. If you have run `coracle certificate revoke-admin` \
-             since this state, repeat it"
-        ),
+        Err(error) => eprintln!("warning: cannot keep the later revocations: {error}. {REPEAT}"),
     }
 }
 
@@ -35,7 +33,7 @@ async fn read_newest(found: &SnapshotSource, options: &SourceOptions) -> anyhow:
     if found.path.is_file() && !is_on_disk {
         let directory = found_in.parent().unwrap_or(Path::new("/"));
         let name = newest_name(found, backup::directory::list(directory)?);
-        return Ok(name.map(|name| restore::open_part(&directory.join(name), NO_OBJECTS)).transpose()?);
+        return Ok(name.map(|name| restore::open_part(&directory.join(name), &revocations::is_needed)).transpose()?);
     }
 
     if (is_on_disk || found.path.starts_with("s3://"))
@@ -43,7 +41,9 @@ async fn read_newest(found: &SnapshotSource, options: &SourceOptions) -> anyhow:
         && let Some(name) = newest_name(found, bucket.snapshots().await?)
     {
         return Ok(Some(
-            bucket.fetch_part(offsite::without_ending(&name), &options.recovery_key()?, NO_OBJECTS).await?,
+            bucket
+                .fetch_part(offsite::without_ending(&name), &options.recovery_key()?, &revocations::is_needed)
+                .await?,
         ));
     }
     Ok(None)
@@ -52,11 +52,10 @@ async fn read_newest(found: &SnapshotSource, options: &SourceOptions) -> anyhow:
 fn newest_name(found: &SnapshotSource, listed: Vec<ListedSnapshot>) -> Option<String> {
     let own = &found.archive.header;
     let order = |header: &SnapshotHeader| (header.revision, header.created);
-    let ids = |header: &SnapshotHeader| header.cluster.iter().chain(&header.earlier).copied().collect::<Vec<_>>();
     let is_later = |other: &ListedSnapshot| {
         order(&other.header) >= order(own)
             && !found.path.ends_with(&other.name)
-            && ids(&other.header).iter().any(|id| ids(own).contains(id))
+            && other.header.timeline().is_related_to(&own.timeline())
     };
 
     listed.into_iter().filter(is_later).max_by_key(|other| order(&other.header)).map(|newest| newest.name)

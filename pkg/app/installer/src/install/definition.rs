@@ -12,8 +12,8 @@ use crate::service::{Role, Service, ServiceManager};
 
 const PROXIES: [&str; 6] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"];
 const LINE_BREAKS: [char; 2] = ['\r', '\n'];
-/// They replace a server's data.
-const FOR_ONE_START: [&str; 3] = ["resync", "cluster-reset", "cluster-reset-restore-path"];
+/// They create a cluster, or replace a server's data. Only release 0.6 has `resync`.
+const FOR_ONE_START: [&str; 4] = ["cluster-init", "resync", "cluster-reset", "cluster-reset-restore-path"];
 /// An agent of 0.6.0 has accepted this flag of servers, without an effect.
 const NOT_FOR_AGENTS: &str = "system-default-registry";
 
@@ -47,11 +47,13 @@ impl GivenSettings {
 
     fn names(&self) -> BTreeSet<String> {
         let flags = self.flags.iter().filter(|word| is_flag(word));
-        flags.chain(self.variables.keys()).map(|word| setting_of(word)).collect()
+        let mut names = BTreeSet::from_iter(flags.chain(self.variables.keys()).map(|word| setting_of(word)));
+        names.extend(names.contains("cluster-init").then(|| "server".to_owned()));
+        names
     }
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ServiceDefinition {
     pub bin_dir: Option<PathBuf>,
     /// With their quotation marks, so that an administrator's edits stay as they are.
@@ -106,7 +108,7 @@ impl ServiceDefinition {
     }
 
     /// Removes the flags and variables of a setting.
-    fn without(mut self, setting: &str) -> Self {
+    pub fn without(mut self, setting: &str) -> Self {
         // A value follows the fate of the flag before it.
         let mut is_kept = true;
         self.flags.retain(|word| {
@@ -154,7 +156,7 @@ fn setting_of(word: &str) -> String {
         ("-d", _) => "data-dir",
         ("-o", _) | (_, "kubeconfig-output") => "write-kubeconfig",
         (_, "kubeconfig-mode") => "write-kubeconfig-mode",
-        ("-s", _) | (_, "url" | "cluster-init") => "server",
+        ("-s", _) | (_, "url") => "server",
         ("-t", _) | (_, "token-file") => "token",
         (_, "agent-token-file") => "agent-token",
         _ => key,
@@ -219,8 +221,7 @@ mod tests {
 
     #[test]
     fn an_edited_unit_keeps_all_but_the_flags_for_one_start() {
-        let unit =
-            "ExecStart=/opt/coracle server \\\n# why\n\t'--tls-san' 'a b' \\\n --resync --node-name=old --selinux\n";
+        let unit = "ExecStart=/opt/coracle server \\\n# why\n\t'--tls-san' 'a b' \\\n --resync --cluster-init --node-name=old --selinux\n";
         let edited = Installed(ServiceManager::Systemd, unit.to_owned(), String::new());
         let upgraded = edited.change(&[("CORACLE_NODE_NAME", "new")], &[], true);
         assert_eq!(upgraded.1, "[Service]\nExecStart=/opt/coracle server '--tls-san' 'a b' --selinux\n");

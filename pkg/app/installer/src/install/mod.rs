@@ -200,8 +200,32 @@ impl Installation {
         let trial = if needs_trial && future.needs("containerd") { future.try_pod(self) } else { Ok(()) };
         self.put_service(&definition)?;
         start::service(self, &future)?;
+        if !self.has_option("SKIP_START") {
+            self.forget_first_start(definition, &future)?;
+        }
         if let Err(problem) = trial {
             warn(&format!("pods do not work here, as `coracle check-config` shows too: {problem:#}"));
+        }
+        Ok(())
+    }
+
+    /// Removes what the service has needed only to find its cluster. With `--cluster-init`, a server that has lost its data
+    /// would create another cluster, and with the server token, whoever takes an agent could take them all.
+    fn forget_first_start(&self, definition: ServiceDefinition, future: &FutureService) -> anyhow::Result<()> {
+        let token = future.setting("token").and_then(|token| pki::JoinToken::parse(token).ok());
+        let setting = match self.service.role {
+            Role::Server => "cluster-init",
+            Role::Agent if token.is_some_and(|token| token.may_be_for_servers()) => "token",
+            Role::Agent => return Ok(()),
+        };
+        let rest = definition.clone().without(setting);
+        if rest != definition {
+            self.put_service(&rest)?;
+            start::reload(self.service)?;
+        } else if self.service.role == Role::Server && future.setting(setting) == Some("true") {
+            warn(
+                "remove `cluster-init` from the config file: after a loss of its data, this server would create another cluster",
+            );
         }
         Ok(())
     }

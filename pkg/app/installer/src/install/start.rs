@@ -16,9 +16,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(30);
 
 pub fn service(installation: &Installation, future: &FutureService) -> anyhow::Result<()> {
     let service = installation.service;
-    if service.manager == ServiceManager::Systemd {
-        systemctl(&["daemon-reload"])?;
-    }
+    reload(service)?;
     if !installation.has_option("SKIP_ENABLE") {
         service.enable()?;
     }
@@ -57,6 +55,14 @@ pub fn service(installation: &Installation, future: &FutureService) -> anyhow::R
     say(&format!("{} is ready", service.name()));
     if service.role == Role::Server {
         fetch_kubectl(installation);
+    }
+    Ok(())
+}
+
+/// Lets the service manager read the files of the service.
+pub fn reload(service: Service) -> anyhow::Result<()> {
+    if service.manager == ServiceManager::Systemd {
+        systemctl(&["daemon-reload"])?;
     }
     Ok(())
 }

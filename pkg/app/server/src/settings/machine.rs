@@ -83,6 +83,10 @@ fn require_join(check: &mut StartCheck, options: &ServerOptions, has_joined: boo
         // Such a server only compares its history with the cluster's, and does without an answer.
         (url, true) => check.require_form_of_join(url.filter(|_| token.is_some()), None),
         (url, false) => {
+            if options.member.cluster_init {
+                check
+                    .refuse(anyhow!("--cluster-init creates a cluster, but --server joins one: leave out one of them"));
+            }
             check.require_form_of_join(url, token.as_deref());
             check.require(requirements::check_space_to_join(&options.common.data_dir));
             if check.needs_token() {

@@ -54,11 +54,6 @@ impl StartSettings {
     /// Also returns the checked options with these settings.
     pub async fn find(flags: ServerOptions) -> anyhow::Result<(Self, ServerOptions)> {
         let data_dir = flags.common.data_dir.clone();
-        backup::mounted::resume(&data_dir)?;
-        if !flags.reset.resync {
-            ServerDirectory::of(&data_dir).complete_join_of_voter().await?;
-        }
-
         let mut settings = Self::of_last_run(flags)?;
         if !settings.has_joined {
             if let Some(record) = settings.ask_cluster().await? {
@@ -122,16 +117,12 @@ impl StartSettings {
         if saved.is_none() {
             own = own.trusted();
         }
-        // The cluster that replaces this server's data may have other ranges.
-        if !flags.reset.resync {
-            own.check_ranges(&record, &RULES).with_context(|| {
-                let used = record.values(&RULES);
-                let ranges = RULES.rules.iter().filter(|(_, rules)| rules.is_range);
-                let ranges =
-                    Vec::from_iter(ranges.map(|(key, _)| format!("{key} {}", RULES.describe(key, used.get(key)))));
-                format!("this server's files must keep the cluster's ranges ({})", ranges.join(" and "))
-            })?;
-        }
+        own.check_ranges(&record, &RULES).with_context(|| {
+            let used = record.values(&RULES);
+            let ranges = RULES.rules.iter().filter(|(_, rules)| rules.is_range);
+            let ranges = Vec::from_iter(ranges.map(|(key, _)| format!("{key} {}", RULES.describe(key, used.get(key)))));
+            format!("this server's files must keep the cluster's ranges ({})", ranges.join(" and "))
+        })?;
 
         Ok(Self {
             record,
@@ -220,7 +211,7 @@ impl StartSettings {
         let aside = data_dir.join("server").join(backup::restore::BEFORE_RESTORE);
         let replaced = membership::store_owner(&aside.join("db")).ok()??;
         let restored = membership::store_owner(&data_dir.join("server/db")).ok()??;
-        replaced.cluster.iter().chain(&replaced.earlier).find(|id| restored.earlier.contains(id))?;
+        replaced.timeline()?.is_related_to(&restored.timeline()?).then_some(())?;
 
         let saved =
             SavedSettings::read_in(&aside, self.flags.encryption.secrets_encryption_key_file.as_deref()).ok()??;

@@ -24,6 +24,7 @@ use std::io;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use timeline::Timeline;
 
 pub use part::{ALL_KEYS, KeyFilter, OmittedRecords};
 pub use read::{check, read, read_header, read_part};
@@ -58,6 +59,10 @@ pub struct SnapshotHeader {
 }
 
 impl SnapshotHeader {
+    pub fn timeline(&self) -> Timeline {
+        Timeline::new(self.cluster.unwrap_or_default(), &self.earlier).at(self.revision)
+    }
+
     /// Whether no running server has saved it, because it was made from a store that was replaced.
     pub fn is_of_stopped_store(&self) -> bool {
         self.node.is_empty()

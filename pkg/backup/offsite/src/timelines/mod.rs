@@ -9,13 +9,14 @@ mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use ::timeline::{NotAnId, TimelineId};
+use ::timeline::{Relation, Timeline};
 use backup::timeline::ReplacedCluster;
 use jiff::Timestamp;
 
 pub(crate) use self::timeline::BackupEntry;
 pub use self::timeline::BackupTimeline;
 use crate::Error;
-pub use crate::timeline_id::{NotAnId, TimelineId};
 
 pub struct BackupTimelines {
     /// The bucket's folder, for messages.
@@ -77,9 +78,7 @@ impl BackupTimelines {
     fn current_among(&self, counts: impl Fn(&BackupTimeline) -> bool) -> Vec<&BackupTimeline> {
         let counted = || self.all.iter().filter(|timeline| counts(timeline));
         let can_be_restored = |timeline: &&BackupTimeline| timeline.first_snapshot.is_some();
-        let is_ended = |timeline: &BackupTimeline| {
-            counted().filter(can_be_restored).any(|next| next.ends(timeline, are_related(next, timeline)))
-        };
+        let is_ended = |timeline: &BackupTimeline| counted().filter(can_be_restored).any(|next| next.ends(timeline));
         let mut current: Vec<&BackupTimeline> = counted().filter(|timeline| !is_ended(timeline)).collect();
         // A log without snapshots matters only if it has the newest writes, which a restore would then lack.
         let newest = current.iter().copied().filter(can_be_restored).map(|timeline| timeline.last).max();
@@ -135,10 +134,14 @@ impl BackupTimelines {
     /// A foreign cluster in the same folder remains a second timeline.
     pub(crate) fn replaced_by(&self, earlier: &[u64], own: Option<u64>) -> Vec<ReplacedCluster> {
         let current = self.current();
+        let successor = Timeline::new(own.unwrap_or_default(), earlier);
         let is_replaced = |timeline: &&BackupTimeline| {
-            let is_own = own.is_some_and(|own| ids(timeline).any(|id| id == own));
             let has_ended = timeline.first_snapshot.is_some() && current.iter().all(|one| one.id != timeline.id);
-            !is_own && (has_ended || ids(timeline).any(|id| earlier.contains(&id)))
+            match timeline.descent().compare(&successor) {
+                Relation::Same | Relation::Ahead => false,
+                Relation::Behind | Relation::Forked => true,
+                Relation::Unrelated => has_ended,
+            }
         };
         self.all.iter().filter(is_replaced).map(replaced).collect()
     }
@@ -170,14 +173,6 @@ impl BackupTimelines {
             }
         }
     }
-}
-
-fn ids(timeline: &BackupTimeline) -> impl Iterator<Item = u64> {
-    [timeline.id.0].into_iter().chain(timeline.earlier.iter().copied())
-}
-
-fn are_related(a: &BackupTimeline, b: &BackupTimeline) -> bool {
-    ids(a).any(|id| ids(b).any(|other| other == id))
 }
 
 fn replaced(timeline: &BackupTimeline) -> ReplacedCluster {

@@ -7,8 +7,7 @@ use apimachinery::stored_time::credible;
 use backup::SnapshotHeader;
 use backup::timeline::TimelineStart;
 use jiff::{SignedDuration, Timestamp};
-
-use crate::timeline_id::TimelineId;
+use timeline::{Relation, Timeline, TimelineId};
 
 /// Two machines whose clocks seem closer than this count as agreeing: an upload can take as long.
 const SKEW_MIN: i64 = 30;
@@ -90,12 +89,17 @@ impl BackupTimeline {
         !self.earlier.is_empty() || backup::revision::time_of(self.first_revision).is_some()
     }
 
-    /// Whether this timeline took over from `other`, and `other` has not gone on since. `are_related` says that they have a
-    /// common ancestor.
-    pub(crate) fn ends(&self, other: &Self, are_related: bool) -> bool {
-        if self.id == other.id || other.earlier.contains(&self.id.0) {
-            return false;
-        }
+    /// Its ID and its ancestors, without positions.
+    pub(crate) fn descent(&self) -> Timeline {
+        Timeline::new(self.id.0, &self.earlier)
+    }
+
+    /// Whether this timeline took over from `other`, and `other` has not gone on since.
+    pub(crate) fn ends(&self, other: &Self) -> bool {
+        let are_related = match self.descent().compare(&other.descent()) {
+            Relation::Same | Relation::Behind => return false,
+            relation => relation != Relation::Unrelated,
+        };
         let Some(start) = &self.start else { return self.began_after(other, are_related) };
         if self.earlier.first() == Some(&other.id.0) && other.revision <= start.revision {
             return true;

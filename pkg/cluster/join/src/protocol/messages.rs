@@ -6,6 +6,7 @@ use component_base::release::{Release, TooOld};
 use families::{HasFamily, PerFamily};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use timeline::Timeline;
 
 use super::settings::SharedSettings;
 use super::{CLOCK_SKEW_MAX, ClusterMismatch, version_skew};
@@ -94,9 +95,6 @@ pub struct ClusterInfoResponse {
     pub timeline: ClusterTimeline,
     /// The number of voting servers.
     pub voters: usize,
-    /// Whether the cluster has more than the objects of a new one.
-    #[serde(rename = "hasApplications")]
-    pub has_applications: bool,
 }
 
 /// The fields of a [`ClusterInfoResponse`] that tell the server's release. Every release has the first.
@@ -104,16 +102,16 @@ pub struct ClusterInfoResponse {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ReleaseSigns {
     version: String,
-    /// Only a release that is too old leaves it out.
+    /// Only release 0.6 sends it. Like the earlier ones, it does not name itself in `version`.
     has_applications: Option<bool>,
 }
 
 impl ReleaseSigns {
     pub(crate) fn check(&self, server: String) -> Result<(), TooOld> {
-        match self.has_applications {
-            Some(_) => Release::of_peer(&self.version).check(server),
-            None => Err(TooOld(server)),
+        if self.has_applications.is_none() && !self.version.contains('+') {
+            return Err(TooOld(server));
         }
+        Release::of_peer(&self.version).check(server)
     }
 }
 
@@ -125,6 +123,12 @@ pub struct ClusterTimeline {
     pub earlier: Vec<u64>,
     /// The ids of its servers; empty if there is no leader.
     pub members: Vec<u64>,
+}
+
+impl ClusterTimeline {
+    pub fn timeline(&self) -> Option<Timeline> {
+        Some(Timeline::new(self.cluster?, &self.earlier))
+    }
 }
 
 /// A server asks for the keys that all servers of the cluster share.
@@ -177,11 +181,11 @@ mod tests {
     #[test]
     fn the_response_has_the_fields_of_the_last_release() {
         let timeline = ClusterTimeline { cluster: Some(u64::MAX), earlier: vec![1], members: vec![2] };
-        let response = ClusterInfoResponse { cluster: info(5), timeline, voters: 3, has_applications: false };
+        let response = ClusterInfoResponse { cluster: info(5), timeline, voters: 3 };
         let response = serde_json::to_value(response).expect("JSON");
         let mut expected = serde_json::to_value(info(5)).expect("JSON");
         expected["lineage"] = json!({ "cluster": u64::MAX, "earlier": [1], "members": [2] });
-        (expected["voters"], expected["hasApplications"]) = (json!(3), json!(false));
+        expected["voters"] = json!(3);
         assert_eq!(response, expected);
         let read: ClusterInfoResponse = serde_json::from_value(response).expect("read back");
         assert_eq!((read.timeline.cluster, read.cluster.time), (Some(u64::MAX), 5));
@@ -191,9 +195,9 @@ mod tests {
     fn a_server_is_too_old_by_its_version_or_by_a_missing_field() {
         for (response, passes) in [
             (json!({ "version": "v1.37.0", "hasApplications": false }), true),
-            (json!({ "version": component_base::version::git_version(), "hasApplications": true }), true),
+            (json!({ "version": component_base::version::git_version() }), true),
             (json!({ "version": "v1.37.0", "voters": 3 }), false),
-            (json!({ "version": "v1.37.0+coracle0.5.0", "hasApplications": true }), false),
+            (json!({ "version": "v1.37.0+coracle0.5.0" }), false),
         ] {
             let signs = ReleaseSigns::deserialize(&response).expect("signs");
             assert_eq!(signs.check("a".to_owned()).is_ok(), passes, "{response}");

@@ -58,6 +58,9 @@ impl PodWorker {
         for (id, name) in resized {
             actions.restart_for_resize(pod, id, name);
         }
+        if !actions.is_empty() && self.kubelet.config.holds_pods_back.clone().wait_for(|holds| !holds).await.is_err() {
+            return Ok(SyncOutcome::Wait);
+        }
         // Content that changes (tokens, ConfigMaps) is renewed even if there is nothing to start.
         if let SyncOutcome::Stop = self.prepare(pod).await? {
             return Ok(SyncOutcome::Stop);

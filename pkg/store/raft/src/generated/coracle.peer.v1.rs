@@ -20,6 +20,9 @@ pub struct LogPosition {
     /// The index of the entry that has these voters.
     #[prost(uint64, tag = "5")]
     pub membership: u64,
+    /// The newest random marks of the log, as checkpoints have them. Release 0.6 leaves them out.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub marks: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompareRequest {

@@ -266,6 +266,28 @@ impl LogStore {
         Ok(self.read(index, index.saturating_add(1), 0)?.into_iter().find(|entry| entry.index() == index))
     }
 
+    /// Shows `visit` the entries after `after` and up to `last`, some at a time. A missing entry is invalid data.
+    pub(crate) fn visit(
+        &self,
+        after: Option<LogId>,
+        last: Option<LogId>,
+        mut visit: impl FnMut(&[Entry]),
+    ) -> io::Result<()> {
+        let [mut next, end] = [after, last].map(|id| id.map_or(0, |id| id.index() + 1));
+        while next < end {
+            let entries = self.read(next, end, MESSAGE_BYTES)?;
+            if entries.first().is_none_or(|first| first.index() != next) {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("entry {next} is missing from the log"),
+                ));
+            }
+            next += entries.len() as u64;
+            visit(&entries);
+        }
+        Ok(())
+    }
+
     pub(crate) fn purged_log_id(&self) -> Option<LogId> {
         self.shared.state.lock().purged
     }

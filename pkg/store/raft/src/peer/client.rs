@@ -20,10 +20,10 @@ use tokio::time::timeout;
 
 use super::links::{Client, PeerLink, PeerLinks};
 use super::{snapshot, wire};
+use crate::forks::ForkWatch;
 use crate::integrity_state::IntegrityState;
-use crate::timeline::Timeline;
 use crate::timing::Timeouts;
-use crate::types::{PeerNode, Snapshot, TypeConfig, Vote};
+use crate::types::{MarkedState, PeerNode, Snapshot, TypeConfig, Vote};
 
 /// Connects to members. In a group of one there are no links and every peer is unreachable, which does not matter.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ pub(crate) struct Peers {
     pub(crate) links: Option<Arc<PeerLinks>>,
     pub(crate) integrity_state: Arc<IntegrityState>,
     pub(crate) timeouts: Arc<Timeouts>,
-    pub(crate) timeline: Arc<Timeline>,
+    pub(crate) forks: Arc<ForkWatch>,
 }
 
 /// One member. Its link is looked up for each request, because openraft keeps this value for long and the address may
@@ -41,7 +41,7 @@ pub(crate) struct Peer {
     links: Option<Arc<PeerLinks>>,
     integrity_state: Arc<IntegrityState>,
     timeouts: Arc<Timeouts>,
-    timeline: Arc<Timeline>,
+    forks: Arc<ForkWatch>,
     /// How many entries the member has confirmed through this value.
     confirmed: Arc<AtomicU64>,
 }
@@ -79,7 +79,7 @@ impl Peer {
     /// A client for the entries or the state of a leader with this vote. It fails if they would replace newer data.
     async fn client_of_leader(&self, link: &Arc<PeerLink>, vote: Vote) -> io::Result<Client> {
         let client = link.client().await?;
-        if self.timeline.would_overwrite(self.id, vote.leader_id.term) {
+        if self.forks.would_overwrite(self.id, vote.leader_id.term) {
             return Err(io::Error::other(format!("member {:016x} has entries that this leader has lost", self.id)));
         }
         Ok(client)
@@ -145,14 +145,14 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
             links: self.links.clone(),
             integrity_state: self.integrity_state.clone(),
             timeouts: self.timeouts.clone(),
-            timeline: self.timeline.clone(),
+            forks: self.forks.clone(),
             confirmed: Arc::default(),
         }
     }
 }
 
 impl RaftNetworkV2<TypeConfig> for Peer {
-    type SnapshotData = mvcc::Snapshot;
+    type SnapshotData = MarkedState;
 
     async fn append_entries(&mut self, request: AppendEntriesRequest<TypeConfig>, _: RPCOption) -> Appended {
         let mut replies = self.stream(stream::iter([request])).await.map_err(|error| unreachable(&error))?;

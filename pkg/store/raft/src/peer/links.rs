@@ -31,9 +31,9 @@ use super::{
     STREAM_WINDOW, TO, proto, wire,
 };
 use crate::batch::ProposalBatches;
+use crate::forks::ForkWatch;
 use crate::identity::MemberIdentity;
 use crate::rounds::CoalescedRequests;
-use crate::timeline::Timeline;
 use crate::timing::Timeouts;
 use crate::types::PeerNode;
 use crate::verdict::Verdict;
@@ -55,7 +55,7 @@ pub(crate) struct PeerLinks {
     identity: Arc<MemberIdentity>,
     timeouts: Arc<Timeouts>,
     /// `None` while the store is closed.
-    timeline: Option<Arc<Timeline>>,
+    forks: Option<Arc<ForkWatch>>,
     links: Mutex<HashMap<u64, Arc<PeerLink>>>,
 }
 
@@ -65,7 +65,7 @@ impl PeerLinks {
         dial: Arc<dyn PeerDialer>,
         identity: Arc<MemberIdentity>,
         timeouts: Arc<Timeouts>,
-        timeline: Option<Arc<Timeline>>,
+        forks: Option<Arc<ForkWatch>>,
     ) -> Arc<Self> {
         let mut tls = client.clone();
         tls.alpn_protocols = vec![b"h2".to_vec()];
@@ -74,7 +74,7 @@ impl PeerLinks {
             tls: TlsConnector::from(Arc::new(tls)),
             identity,
             timeouts,
-            timeline,
+            forks,
             links: Mutex::default(),
         })
     }
@@ -257,7 +257,7 @@ impl PeerLink {
     async fn wait_for_client(self: &Arc<Self>) -> io::Result<Client> {
         let mut state = self.state.clone().lock_owned().await;
         if let Some(channel) = state.outcome().transpose()?
-            && state.compared_in == self.links.timeline.as_ref().map(|timeline| timeline.term())
+            && state.compared_in == self.links.forks.as_ref().map(|forks| forks.term())
         {
             return self.unless_diverged(client(channel.clone()));
         }
@@ -274,16 +274,16 @@ impl PeerLink {
             Some(channel) => client(channel),
             None => self.reconnect(state).await?,
         };
-        if let Some(timeline) = &self.links.timeline {
-            let term = timeline.term();
-            compare(timeline, self.id, |request| self.ask_to_compare(client.clone(), request)).await?;
+        if let Some(forks) = &self.links.forks {
+            let term = forks.term();
+            compare(forks, self.id, |request| self.ask_to_compare(client.clone(), request)).await?;
             state.compared_in = Some(term);
         }
         self.unless_diverged(client)
     }
 
     fn unless_diverged(&self, client: Client) -> io::Result<Client> {
-        if self.links.timeline.as_ref().is_some_and(|timeline| timeline.is_diverged_from(self.id)) {
+        if self.links.forks.as_ref().is_some_and(|forks| forks.is_diverged_from(self.id)) {
             return Err(failed(&format_args!("member {:016x} at {} is on another timeline", self.id, self.address)));
         }
         Ok(client)

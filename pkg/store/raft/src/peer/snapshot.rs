@@ -19,7 +19,7 @@ use super::links::{Client, PeerLink};
 use super::{proto, wire};
 use crate::checkpoint::CheckpointMeta;
 use crate::directory::unlikely_twice;
-use crate::types::{Snapshot, SnapshotMeta, TypeConfig, Vote};
+use crate::types::{MarkedState, Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 /// A chunk ends with the record that reaches this size.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -97,15 +97,15 @@ struct SentChunk {
 
 impl OutgoingSnapshot {
     fn new(vote: Vote, snapshot: Snapshot) -> io::Result<Self> {
-        let state = snapshot.snapshot;
+        let MarkedState { state, marks } = snapshot.snapshot;
         let revision = state.revision().get();
         let SnapshotMeta { last_log_id, last_membership } = snapshot.meta;
-        let meta = CheckpointMeta { applied: last_log_id, membership: last_membership, revision };
+        let meta = CheckpointMeta { applied: last_log_id, membership: last_membership, revision, marks };
         let header = proto::SnapshotHeader {
             id: unlikely_twice(),
             vote: Some(wire::vote(&vote)),
             revision,
-            meta: postcard::to_vec(&meta).map_err(io::Error::other)?.into(),
+            meta: meta.encode()?.into(),
         };
         Ok(Self { header, state, made: Arc::default() })
     }
@@ -286,7 +286,7 @@ impl ChunkReceiver {
         // Whether complete or not, nothing can be added to it.
         let state = slot.state.take().filter(|_| whole).ok_or(RefusedChunk::Incomplete)?;
         let (vote, snapshot) = state.finish().ok_or(RefusedChunk::Incomplete)?;
-        if mvcc::StateDigest::from_bytes(&end.digest) != Some(snapshot.snapshot.digest()) {
+        if mvcc::StateDigest::from_bytes(&end.digest) != Some(snapshot.snapshot.state.digest()) {
             return Err(RefusedChunk::Incomplete);
         }
         Ok(Some((vote, snapshot)))
@@ -329,9 +329,9 @@ impl PartialSnapshot {
     }
 
     fn finish(self) -> Option<(Vote, Snapshot)> {
-        let meta: CheckpointMeta = postcard::from_bytes(&self.header.meta).ok()?;
+        let meta = CheckpointMeta::decode(&self.header.meta).ok()?;
         let vote = wire::read_vote(self.header.vote).ok()?;
-        let snapshot = self.builder.finish(self.header.revision);
+        let snapshot = MarkedState { state: self.builder.finish(self.header.revision), marks: meta.marks };
         let meta = SnapshotMeta { last_log_id: meta.applied, last_membership: meta.membership };
         Some((vote, Snapshot { meta, snapshot }))
     }
@@ -356,7 +356,10 @@ mod tests {
         }
         OutgoingSnapshot::new(
             Vote::new_committed(3, 1),
-            Snapshot { meta: SnapshotMeta::default(), snapshot: store.snapshot() },
+            Snapshot {
+                meta: SnapshotMeta::default(),
+                snapshot: MarkedState { state: store.snapshot(), marks: Default::default() },
+            },
         )
         .unwrap()
     }
@@ -387,10 +390,10 @@ mod tests {
             }
             let (vote, snapshot) = arrived.expect("it finishes");
             assert_eq!(vote, Vote::new_committed(3, 1));
-            assert_eq!(snapshot.snapshot.revision(), outgoing.state.revision());
+            assert_eq!(snapshot.snapshot.state.revision(), outgoing.state.revision());
             let keys_of = |state: &mvcc::Snapshot| state.range(b"", None).map(|r| r.key_bytes()).collect::<Vec<_>>();
-            assert_eq!(keys_of(&snapshot.snapshot), keys_of(&outgoing.state));
-            assert_eq!(snapshot.snapshot.len(), keys);
+            assert_eq!(keys_of(&snapshot.snapshot.state), keys_of(&outgoing.state));
+            assert_eq!(snapshot.snapshot.state.len(), keys);
         }
     }
 
@@ -446,7 +449,7 @@ mod tests {
         let all = messages(&outgoing(2), 0);
         let receiving = IncomingSnapshot::beside(own.clone()).begin(1, header(&all[0]));
         let (_, arrived) = all.iter().find_map(|message| receiving.take(message).unwrap()).unwrap();
-        let is_shared = |key: &[u8]| Arc::ptr_eq(&own.get(key).unwrap(), &arrived.snapshot.get(key).unwrap());
+        let is_shared = |key: &[u8]| Arc::ptr_eq(&own.get(key).unwrap(), &arrived.snapshot.state.get(key).unwrap());
         assert!(is_shared(b"/k/000") && !is_shared(b"/k/001"));
     }
 }

@@ -10,9 +10,9 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLe
 use super::{Member, proto};
 use crate::ProposeError;
 use crate::batch::Answer;
+use crate::forks::plan::{EntryMark, LogPosition, VoterSet};
 use crate::integrity_state::StateReport;
 use crate::log::{get_entry, put_entry};
-use crate::timeline::plan::{EntryMark, LogPosition, VoterSet};
 use crate::types::{LogId, TypeConfig, Vote};
 
 type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
@@ -62,6 +62,7 @@ pub(crate) fn position(position: &LogPosition) -> proto::LogPosition {
         last: position.last.map(entry_mark),
         voters: position.voters.ids.iter().copied().collect(),
         membership: position.voters.index,
+        marks: postcard::to_vec(&position.marks).unwrap_or_default().into(),
     }
 }
 
@@ -72,6 +73,7 @@ pub(crate) fn read_position(position: Option<proto::LogPosition>) -> LogPosition
         committed: position.committed.and_then(read_entry_mark),
         last: position.last.and_then(read_entry_mark),
         voters: VoterSet { ids: position.voters.into_iter().collect(), index: position.membership },
+        marks: postcard::from_bytes(&position.marks).unwrap_or_default(),
     }
 }
 

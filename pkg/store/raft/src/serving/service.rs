@@ -148,6 +148,8 @@ impl PeerService {
             };
             let taken = receiving.take(&message).map_err(|error| Status::data_loss(error.to_string()))?;
             if let Some((vote, snapshot)) = taken {
+                let keeping = self.core.keep_state_in_doubt(snapshot.snapshot.marks.clone());
+                keeping.await.map_err(|error| Status::unavailable(format!("cannot save the old state: {error}")))?;
                 let installing = self.core.raft.install_full_snapshot(vote, snapshot);
                 let installed = installing.await.map_err(|error| Status::unavailable(error.to_string()))?;
                 return Ok(wire::vote(&installed.vote));

@@ -12,13 +12,13 @@ use super::sim_disk::{Random, SimDisk};
 use crate::checkpoint::{Changes, CheckpointMeta, LoadedCheckpoint, WriteStatistics};
 use crate::disk::Disk;
 use crate::machine::StateMachine;
-use crate::types::{LogId, StoredMembership};
+use crate::types::LogId;
 
 const FILE: &str = "state.redb";
 
 pub(super) fn meta(store: &Store) -> CheckpointMeta {
     let applied = Some(LogId::new_term_index(3, 77));
-    CheckpointMeta { applied, membership: StoredMembership::default(), revision: store.revision().get() }
+    CheckpointMeta { applied, revision: store.revision().get(), ..CheckpointMeta::default() }
 }
 
 fn filled(count: usize, size: usize) -> Arc<Store> {

@@ -22,7 +22,7 @@ use crate::disk::{Disk, InjectedBug};
 use crate::log::LogStore;
 use crate::machine::StateMachine;
 use crate::start::load;
-use crate::types::{Command, Entry, LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, Vote};
+use crate::types::{Command, Entry, LogId, MarkedState, Membership, PeerNode, SnapshotMeta, StoredMembership, Vote};
 
 /// The state at one applied index: the revision, the keys with their bytes, and the members.
 #[derive(Clone, Debug, PartialEq)]
@@ -222,7 +222,9 @@ impl Member {
             Purge(index) => self.log.purge(log_id(index)).await?,
             Install(index) => {
                 let (meta, state) = &history.states[index as usize];
-                self.machine.install_snapshot(meta, state.clone()).await?;
+                self.machine
+                    .install_snapshot(meta, MarkedState { state: state.clone(), marks: Default::default() })
+                    .await?;
                 known.installed = Some(index);
                 known.committed = known.committed.max(Some(index));
             }

@@ -10,7 +10,7 @@ use super::create;
 use super::sim_disk::{Random, SimDisk};
 use crate::checkpoint::LoadedCheckpoint;
 use crate::machine::StateMachine;
-use crate::types::{LogId, Membership, PeerNode, SnapshotMeta, StoredMembership};
+use crate::types::{LogId, MarkedState, Membership, PeerNode, SnapshotMeta, StoredMembership};
 
 /// Must all belong to the same moment: the applied index, the members, the revision and the keys.
 type Moment = (Option<u64>, usize, u64, usize);
@@ -41,7 +41,7 @@ fn state(members: u64, writes: u64) -> (SnapshotMeta, mvcc::Snapshot) {
 }
 
 async fn install(machine: &mut StateMachine, (meta, snapshot): &(SnapshotMeta, mvcc::Snapshot)) -> std::io::Result<()> {
-    machine.install_snapshot(meta, snapshot.clone()).await
+    machine.install_snapshot(meta, MarkedState { state: snapshot.clone(), marks: Default::default() }).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use super::cluster::{Cluster, SOON, eventually, name};
 use super::sim_disk::{Random, SimDisk};
 use super::{change, create, small_config};
-use crate::{Config, OutdatedServer, Verdict};
+use crate::{Config, KeepState, OutdatedServer, Verdict};
 
 /// Its members keep their addresses, and take no checkpoint, so only the log tells them what was committed.
 fn cluster() -> Cluster {
@@ -91,6 +93,89 @@ async fn a_timeline_that_repeats_terms_and_indexes_is_told_apart() {
     cluster.stop().await;
 }
 
+/// Writes through a member until its log has dropped everything that it had before.
+async fn outgrow_log(cluster: &Cluster, id: u64, prefix: &str) {
+    let node = &cluster.nodes[&id];
+    write_some(cluster, id, prefix, 10).await;
+    let beyond = node.core().log.last_log_id();
+    write_some(cluster, id, &format!("{prefix}/more"), 10).await;
+    node.checkpoint().await.unwrap();
+    eventually("the log is dropped", || node.core().log.purged_log_id() >= beyond).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fork_is_found_when_the_log_no_longer_reaches_it() {
+    // The image of a stopped member makes both sides use the same term from the same index.
+    for is_stopped in [false, true] {
+        let mut cluster = voter_and_non_voter().await;
+        cluster.write(1, "/early").await;
+        if is_stopped {
+            cluster.kill(1).await;
+        }
+        let older = image(&cluster, 1);
+        if is_stopped {
+            cluster.start(1).await;
+        }
+        write_some(&cluster, 2, "/later", 3).await;
+        cut_power(&mut cluster, 2).await;
+        replace_disk(&mut cluster, 1, older).await;
+
+        cluster.config.entries_kept = 5;
+        cluster.start(1).await;
+        outgrow_log(&cluster, 1, "/fork").await;
+        cluster.config.non_voting = true;
+        cluster.start(2).await;
+        expect_standing_back(&cluster, &[1], 2).await;
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_member_that_cannot_be_placed_keeps_its_state_before_it_takes_the_leaders() {
+    for (missed_marks, is_kept) in [(3, false), (300, true)] {
+        let mut cluster = voter_and_non_voter().await;
+        write_some(&cluster, 2, "/early", 3).await;
+        cut_power(&mut cluster, 2).await;
+        cluster.kill(1).await;
+        cluster.config.entries_kept = 5;
+        let leader = cluster.start(1).await;
+        for number in 0..missed_marks {
+            leader.core().mark_duty.renew();
+            cluster.write(1, &format!("/marked/{number}")).await;
+        }
+        outgrow_log(&cluster, 1, "/later").await;
+
+        let kept = Arc::new(Mutex::new(Vec::new()));
+        let states = kept.clone();
+        let keep = move |state: mvcc::Snapshot| {
+            states.lock().push((state.get(b"/early/1").is_some(), state.get(b"/later/0").is_some()));
+            Ok(())
+        };
+        (cluster.config.keep_state, cluster.config.non_voting) = (Some(KeepState(Arc::new(keep))), true);
+        let returned = cluster.start(2).await;
+        eventually("it has the leader's state", || returned.store().get(b"/later/0").is_some()).await;
+        assert_eq!(*kept.lock(), Vec::from_iter(is_kept.then_some((true, false))));
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_voter_has_met_the_others_only_when_they_have_answered() {
+    let mut cluster = voter_and_non_voter().await;
+    cluster.kill(2).await;
+    cluster.kill(1).await;
+    let first = cluster.start(1).await;
+    let mut meeting = first.meet_others();
+    tokio::select! {
+        () = &mut meeting => panic!("the other member is off"),
+        _ = cluster.write(1, "/alone") => {}
+    }
+    cluster.config.non_voting = true;
+    cluster.start(2).await;
+    tokio::time::timeout(SOON, meeting).await.unwrap();
+    cluster.stop().await;
+}
+
 /// Members 1 and 2 are stopped with older disks. Member 3 has lost its power after later writes.
 async fn two_of_three_restored() -> Cluster {
     let mut cluster = cluster();
@@ -130,10 +215,10 @@ async fn a_member_shares_the_verdict_of_another_on_its_timeline() {
     write_some(&cluster, 1, "/fork", 1).await;
     cluster.settle().await;
     let leader = cluster.nodes[&1].leader().unwrap();
-    let (follower, position) = (3 - leader, cluster.nodes[&leader].core().timeline.position().unwrap());
+    let (follower, position) = (3 - leader, cluster.nodes[&leader].core().forks.position().unwrap());
     cluster.kill(leader).await;
 
-    cluster.nodes[&follower].core().timeline.note_outdated(leader, position, name(3));
+    cluster.nodes[&follower].core().forks.note_outdated(leader, position, name(3));
     cluster.start(3).await;
     expect_standing_back(&cluster, &[follower], 3).await;
     cluster.stop().await;

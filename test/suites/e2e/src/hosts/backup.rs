@@ -210,7 +210,7 @@ pub fn reset() -> anyhow::Result<()> {
 
         step("the third is reset", || {
             let said = hosts[2].coracle("server --cluster-reset")?;
-            ensure!(said.contains("server-1, server-2") && said.contains("--resync"), "{said}");
+            ensure!(said.contains("server-1, server-2") && said.contains("machine rejoin"), "{said}");
             refused(&hosts[2], "server --cluster-reset", &["has been reset", "reset-flag"])
         })?;
         step("it goes on alone", || {
@@ -223,13 +223,18 @@ pub fn reset() -> anyhow::Result<()> {
         let url = format!("https://{}:6443", hosts[2].address);
         step("those of before end, and say why", || {
             for host in hosts.iter().take(2) {
-                refused(host, host.launched(), &["reset or restored", "--resync"])?;
+                refused(host, host.launched(), &["reset or restored", "machine rejoin"])?;
             }
-            refused(&hosts[1], &format!("server --server {url} --token {token}"), &["reset or restored", "--resync"])
+            refused(
+                &hosts[1],
+                &format!("server --server {url} --token {token}"),
+                &["reset or restored", "machine rejoin"],
+            )
         })?;
         step("each comes back by one command", || {
             for number in 0..2 {
-                hosts[number].launch(&format!("server --server {url} --token {token} --resync"))?;
+                let door = hosts[2].door()?;
+                hosts[number].rejoin(&door, &format!("server --server {url} --token {token}"))?;
                 wait_members(&hosts[2], number + 2)?;
             }
             ensure!(hosts[0].coracle("backup ls")?.contains("replaced-"), "the old data is gone");
@@ -280,7 +285,8 @@ pub fn reset_apart() -> anyhow::Result<()> {
         step("and join it", || {
             let join = format!("server --disable-agent -s https://{}:6443 -t {}", hosts[2].address, hosts[2].token()?);
             for number in 0..2 {
-                hosts[number].launch(&format!("{join} --resync"))?;
+                let door = hosts[2].door()?;
+                hosts[number].rejoin(&door, &join)?;
                 wait_members(&hosts[2], number + 2)?;
             }
             k.run("get configmap before here")?;

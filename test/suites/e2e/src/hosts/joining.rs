@@ -232,8 +232,9 @@ pub fn servers_leave_and_come_back() -> anyhow::Result<()> {
             })?;
             hosts[2].kill()?;
             let again = hosts[2].launched().to_owned();
-            refused(&hosts[2], &again, &["this server was removed", "--resync"])?;
-            hosts[2].launch(&format!("{again} --resync"))?;
+            refused(&hosts[2], &again, &["this server was removed", "machine rejoin"])?;
+            let door = hosts[0].door()?;
+            hosts[2].rejoin(&door, &again)?;
             wait_members(&hosts[0], 3)
         })?;
         step("who is missing is named", || {

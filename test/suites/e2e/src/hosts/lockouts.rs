@@ -42,17 +42,20 @@ pub fn end_with_a_token() -> anyhow::Result<()> {
         step("a new token lets both in", || give_tokens(hosts, &agent))?;
         step("a server says it too", || {
             let line = hosts[1].launched().to_owned();
-            refused(&hosts[1], &line, &[REPLACED, "--resync"])?;
-            hosts[1].launch(&format!("{} --resync", line.replace(&first_token, &hosts[0].token()?)))?;
+            refused(&hosts[1], &line, &[REPLACED, "machine rejoin"])?;
+            let door = hosts[0].door()?;
+            hosts[1].rejoin(&door, &line.replace(&first_token, &door.1))?;
             wait_members(&hosts[0], 2)
         })?;
         step("a new server token reaches the other server", || {
             let token = hosts[1].coracle("token rotate")?;
             eventually(|| Some(hosts[0].token()?).filter(|own| *own == token).context("it has the old one"))
         })?;
-        step("a restore brings the old CAs back", || {
+        step("a restore that knows of no later state brings the old CAs back", || {
             hosts[..3].iter_mut().try_for_each(Host::terminate)?;
-            hosts[0].coracle(&format!("snapshot restore {}", saved.split(' ').next().unwrap_or_default()))?;
+            hosts[0].run(&format!("cp {} /run/saved", saved.split(' ').next().unwrap_or_default()))?;
+            hosts[0].run("rm -r /var/lib/coracle/server")?;
+            hosts[0].coracle("snapshot restore /run/saved")?;
             hosts[0].relaunch()?;
             asks_for_a_token(&hosts[3], "as after a restore")?;
             refuses_to_start(&mut hosts[2], &agent)?;

@@ -62,9 +62,11 @@ pub fn join_again() -> anyhow::Result<()> {
     explained(machines(["server-1", "server-2", "agent-1"])?, |hosts| {
         let [first, second, agent] = [&hosts[0], &hosts[1], &hosts[2]];
         install(first, "server", None)?;
-        step("a server that ran alone and is unused joins", || {
+        step("a server that ran alone joins by the command", || {
             install(second, "server", None)?;
-            install(second, "server", Some(first))?;
+            let refusal = install(second, "server", Some(first)).err().context("it has joined by itself")?;
+            ensure!(refusal.to_string().contains("coracle machine rejoin"), "{refusal}");
+            shell(second, &format!("coracle machine rejoin --yes {}", join_flags(first)?))?;
             wait_members(first, 2)?;
             runs_pods(first, second)?;
             let listed = second.coracle("machine data")?;
@@ -74,8 +76,7 @@ pub fn join_again() -> anyhow::Result<()> {
         step("a server that the quorum needs keeps its data", || {
             let for_agents = first.coracle("token create")?;
             refused(second, &format!("machine rejoin --yes --token {for_agents}"), &["for agents"])?;
-            refused(second, "machine rejoin", &["give --yes"])?;
-            at_terminal(second, "coracle machine rejoin", "y", 1, &["is not ready without this server"])?;
+            refused(second, "machine rejoin --yes", &["no quorum without this one", "nothing was changed"])?;
             wait_members(first, 2)
         })?;
         step("after a reset, a server returns with its manifests", || after_reset(first, second))?;
@@ -105,6 +106,7 @@ fn after_reset(first: &Host, second: &Host) -> anyhow::Result<()> {
     at_terminal(first, "coracle server --cluster-reset", "y", 0, &["machine rejoin"])?;
     first.run("systemctl start coracle")?;
 
+    refused(second, "machine rejoin", &["give --yes"])?;
     at_terminal(second, "coracle machine rejoin", "y", 0, &["coracle recover replaced-", "has joined"])?;
     ensure!(second.dir.join(MANIFEST).exists(), "the manifest is gone");
     wait_members(first, 2)
@@ -115,6 +117,9 @@ fn from_other_cluster(first: &Host, second: &Host, agent: &Host) -> anyhow::Resu
     install(second, "server --cluster-init --token own", None)?;
     install(agent, "agent", Some(second))?;
     runs_pods(second, agent)?;
+    for (host, word) in [(second, "cluster-init"), (agent, "K10")] {
+        shell(host, &format!("cat /etc/systemd/system/coracle*.service >/run/service; ! grep {word} /run/service"))?;
+    }
 
     let line = format!("coracle machine rejoin {}", join_flags(first)?);
     at_terminal(agent, &line, "y", 0, &["as a new node", "has joined"])?;
@@ -142,7 +147,7 @@ pub fn leave() -> anyhow::Result<()> {
         step("without consent or room, nothing changes", || refusals(server, old))?;
         step("a machine with kept data returns", || {
             at_terminal(server, "coracle machine remove agent-1", "keep", 0, &[CLAIM, "Their pods wait"])?;
-            shell(old, "coracle machine rejoin")?;
+            shell(old, &format!("coracle machine rejoin --token {}", server.coracle("token create")?))?;
             app.expect("precious")
         })?;
         step("a machine is replaced", || replaced(server, old, new).and_then(|()| app.expect("precious")))?;

@@ -293,6 +293,13 @@ impl Host {
         Ok(())
     }
 
+    /// Like [`Self::launch`], with a `flag` that the next start lacks.
+    pub fn launch_once(&mut self, line: &str, flag: &str) -> anyhow::Result<()> {
+        self.launch(&format!("{line} {flag}"))?;
+        line.clone_into(&mut self.launched);
+        Ok(())
+    }
+
     /// Starts coracle again with the same arguments.
     pub fn relaunch(&mut self) -> anyhow::Result<()> {
         self.launch(&self.launched.clone())

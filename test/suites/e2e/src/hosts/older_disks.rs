@@ -1,6 +1,9 @@
 //! Servers with an older past stand back, and the way out leads to the newer data.
 
 use anyhow::ensure;
+use rand::SeedableRng as _;
+use rand::distr::{Alphanumeric, SampleString as _};
+use rand::rngs::StdRng;
 
 use super::application::{VIP, pod_processes};
 use super::joining::refused;
@@ -20,7 +23,7 @@ fn start_two(hosts: &mut [Host]) -> anyhow::Result<()> {
         server.write("etc/config.yaml", &format!("vip: {VIP}\ntoken: secret\n"))?;
     }
     hosts[1].write("etc/config.yaml.d/second.yaml", &second_settings())?;
-    hosts[0].launch("server")?;
+    hosts[0].launch_once("server", "--cluster-init")?;
     let k = hosts[0].kubectl_at(VIP)?;
     wait_nodes(&k, hosts, 1)?;
     hosts[1].launch("server")?;
@@ -68,16 +71,33 @@ pub fn replaced_server_keeps_its_verdict() -> anyhow::Result<()> {
     })
 }
 
+/// The log keeps 64 MiB, and drops the rest at a checkpoint, which comes every 16 MiB.
+fn outgrow_log(server: &Host) -> anyhow::Result<()> {
+    let blob = server.dir.join("blob").display().to_string();
+    std::fs::write(&blob, Alphanumeric.sample_string(&mut StdRng::seed_from_u64(1), 1_000_000))?;
+    let k = server.kubectl()?;
+    k.until_ok(&format!("create configmap large --from-file={blob}"))?;
+    (0..105).try_for_each(|number| k.run(&format!("annotate --overwrite configmap large round={number}")).map(drop))
+}
+
 pub fn only_voter_stands_back() -> anyhow::Result<()> {
     explained(hosts(2, 0)?, |hosts| {
         start_two(hosts)?;
         let [first, second] = hosts else { anyhow::bail!("two hosts are needed") };
+        step("a rejoin of the only voter is refused before it stops", || {
+            let line = format!("machine rejoin --yes --server https://{}:6443", second.address);
+            refused(first, &line, &["nothing was changed", "no quorum without this one"])?;
+            first.check_alive()
+        })?;
         first.back_up_disk()?;
         second.kubectl()?.run("create configmap after-the-backup")?;
 
-        step("the restored server stands back, also at its next start", || {
+        step("the restored server outgrows its log, and stands back all the same, also at its next start", || {
+            second.terminate()?;
             first.restore_disk()?;
             first.relaunch()?;
+            outgrow_log(first)?;
+            second.relaunch()?;
             stands_back(first, WENT_BACK)?;
             second.unplug()?;
             refused(first, "server", &[WENT_BACK, "server-2"])?;
@@ -94,6 +114,32 @@ pub fn only_voter_stands_back() -> anyhow::Result<()> {
             wait_members(first, 2)?;
             first.kubectl()?.until_ok("get configmap after-the-backup")?;
             until_clean(second)
+        })
+    })
+}
+
+pub fn old_server_starts_no_pod() -> anyhow::Result<()> {
+    explained(hosts(2, 0)?, |hosts| {
+        start_two(hosts)?;
+        let [first, second] = hosts else { anyhow::bail!("two hosts are needed") };
+        first.reboot()?;
+        second.terminate()?;
+        second.coracle("server --cluster-reset")?;
+        second.relaunch()?;
+        wait_members(second, 1)?;
+
+        step("the old server has its quorum, but waits for the answer of the survivor", || {
+            second.signal("STOP")?;
+            first.relaunch_until(&["the API server is ready"])?;
+            second.signal("CONT")?;
+            eventually(|| {
+                if !pod_processes(first).is_empty() {
+                    return Ok(Err(anyhow::anyhow!("it has started a pod")));
+                }
+                ensure!(first.check_alive().is_err(), "it goes on");
+                Ok(Ok(()))
+            })??;
+            stands_back(first, REPLACED)
         })
     })
 }

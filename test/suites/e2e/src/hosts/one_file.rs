@@ -1,4 +1,4 @@
-//! Three blank machines with the same file make one cluster, and each returns to it after a reinstallation.
+//! Three blank machines with the same file make one cluster when one is told to, and each returns to it after a reinstallation.
 
 use std::time::Instant;
 
@@ -13,7 +13,8 @@ use crate::kubectl::eventually;
 
 /// A seed chooses one of these orders. The seeds 1, 8, 15 and so on start all machines at once.
 const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
-pub(super) const FOUNDS: &str = "founding one";
+pub(super) const CREATES: &str = "creating one";
+pub(super) const WAITS: &str = "waiting for the cluster";
 const JOINS: &str = "joining the cluster at the virtual IP";
 pub(super) const WEB: &str = "
 apiVersion: apps/v1
@@ -71,18 +72,22 @@ fn play(hosts: &mut [Host], order: Option<[usize; 3]>) -> anyhow::Result<()> {
     println!("  longest time without the Ingress: {gap:.2?}");
     testkit::expect_within("the return of the Ingress", gap, GAP_MAX);
 
-    let foundings: usize = hosts.iter().map(|host| host.log_tail(usize::MAX).matches(FOUNDS).count()).sum();
-    ensure!(foundings == 1, "{foundings} clusters were founded");
+    let created: usize = hosts.iter().map(|host| host.log_tail(usize::MAX).matches(CREATES).count()).sum();
+    ensure!(created == 1, "{created} clusters were created");
     step("the status is clean", || remedies::until_clean(&hosts[0]))
 }
 
 fn start(hosts: &mut [Host], order: Option<[usize; 3]>) -> anyhow::Result<()> {
     for number in order.unwrap_or(ORDERS[0]) {
         let host = &mut hosts[number];
-        host.launch("server")?;
+        if number == 0 { host.launch_once("server", "--cluster-init") } else { host.launch("server") }?;
         eventually(|| {
             let log = host.log_tail(usize::MAX);
-            ensure!(order.is_none() || log.contains(FOUNDS) || log.contains(JOINS), "{} has not decided", host.name);
+            ensure!(
+                order.is_none() || [CREATES, WAITS, JOINS].iter().any(|it| log.contains(it)),
+                "{} has not decided",
+                host.name
+            );
             Ok(())
         })?;
     }

@@ -88,6 +88,17 @@ impl Host {
         self.boot()
     }
 
+    /// The address and the token with which other servers join this one.
+    pub fn door(&self) -> anyhow::Result<(String, String)> {
+        Ok((self.address.clone(), self.token()?))
+    }
+
+    /// Lets this stopped server join the cluster at a [`Self::door`] again, and starts it with `line`.
+    pub fn rejoin(&mut self, (address, token): &(String, String), line: &str) -> anyhow::Result<()> {
+        self.coracle(&format!("machine rejoin --yes --server https://{address}:6443 --token {token}"))?;
+        self.launch(line)
+    }
+
     /// Takes an image of the store and the volumes, as the nightly backup of a virtual machine does.
     pub fn back_up_disk(&mut self) -> anyhow::Result<()> {
         // The store must not change during the copy.

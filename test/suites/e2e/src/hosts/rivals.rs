@@ -19,7 +19,7 @@ pub fn are_refused() -> anyhow::Result<()> {
     explained(hosts(4, 0)?, |hosts| {
         // The URL names the first server also on that server.
         let shared = format!("server --vip {VIP} --token secret --server https://{}:6443", hosts[0].address);
-        for (number, more) in [" --disable-agent", " --disable-agent", ""].into_iter().enumerate() {
+        for (number, more) in [" --disable-agent --cluster-init", " --disable-agent", ""].into_iter().enumerate() {
             hosts[number].launch(&format!("{shared}{more}"))?;
             wait_members(&hosts[0], number + 1)?;
         }
@@ -75,7 +75,7 @@ fn of_other_cluster(servers: &mut [Host], stranger: &mut Host) -> anyhow::Result
     let earlier_log = stranger.log_tail(usize::MAX).len();
     servers[0].kubectl()?.until_ok("delete node server-3 --ignore-not-found")?;
 
-    step("without the token, nobody founds a cluster at the address", || {
+    step("without the token, nobody creates a cluster at the address", || {
         refused(stranger, &at_vip, &[OTHER_CLUSTER])?;
         refused(stranger, &format!("{at_vip} --token wrong"), &[OTHER_CLUSTER, "does not know it"])
     })?;
@@ -84,8 +84,8 @@ fn of_other_cluster(servers: &mut [Host], stranger: &mut Host) -> anyhow::Result
         wait_members(stranger, 1)?;
         stranger.terminate()?;
         stranger.launch(&at_vip)?;
-        verdict(stranger, "", OTHER_CLUSTER)?;
-        verdict(&servers[0], "", OTHER_CLUSTER)
+        verdict(stranger, "", "this cluster waits")?;
+        verdict(&servers[0], "", "another cluster waits")
     })?;
     step("a restart of the holder does not give it the address", || {
         let holder = find_holder(servers, VIP)?;
@@ -98,7 +98,7 @@ fn of_other_cluster(servers: &mut [Host], stranger: &mut Host) -> anyhow::Result
     })?;
     step("it joins by the remedy", || {
         wait_members(&servers[0], 2)?;
-        follow(stranger, &named.remedy.replace("TOKEN", &format!("{} --yes", servers[0].token()?)), "coracle")?;
+        follow(stranger, &named.remedy.replace("TOKEN", &format!("{} --yes", servers[0].token()?)), "coracle machine")?;
         wait_members(&servers[0], 3)?;
         until_clean(&servers[0])
     })

@@ -20,7 +20,7 @@ pub fn heal() -> anyhow::Result<()> {
         step("a label changes no membership", || unlabelled(hosts))?;
         step("a follower with a rolled-back disk catches up", || rolled_back(hosts))?;
         step("a server with a full disk hands over, restarts and heals", || full_disk(hosts))?;
-        step("a resync, a reset and a restore replace a mounted store", || mounted(hosts))
+        step("a rejoin, a reset and a restore replace a mounted store", || mounted(hosts))
     })
 }
 
@@ -92,8 +92,8 @@ fn mounted(hosts: &mut [Host]) -> anyhow::Result<()> {
     k.run("create configmap later")?;
     hosts[1].coracle("server remove server-1")?;
     hosts[0].kill()?;
-    let join = format!("server --server https://{}:6443 --token {} --resync", hosts[1].address, hosts[1].token()?);
-    hosts[0].launch(&join)?;
+    let door = hosts[1].door()?;
+    hosts[0].rejoin(&door, "server")?;
     super::wait_members(&hosts[1], 3)?;
     all_ready(&hosts[1])?;
 

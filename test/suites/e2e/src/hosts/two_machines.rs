@@ -65,7 +65,7 @@ pub(super) fn start(hosts: &mut [Host], settings: &str, class: &str) -> anyhow::
         server.write("etc/config.yaml", &format!("vip: {VIP}\ntoken: secret\n{settings}"))?;
     }
     hosts[1].write("etc/config.yaml.d/second.yaml", &second_settings())?;
-    hosts[0].launch("server")?;
+    hosts[0].launch_once("server", "--cluster-init")?;
     let k = hosts[0].kubectl_at(VIP)?;
     wait_nodes(&k, hosts, 1)?;
     k.apply(class)?;

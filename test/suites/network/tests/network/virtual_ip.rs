@@ -19,7 +19,7 @@ use testkit::{Wait, ensure};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
-use virtual_ip::{AddressRange, ClusterSummary, Config, HolderEligibility};
+use virtual_ip::{AddressRange, Config, HolderEligibility};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The virtual addresses of the servers, and those of a Service and of a Gateway.
@@ -73,7 +73,6 @@ impl Server {
                 };
                 let config = Config {
                     cluster: 1,
-                    summary: Arc::new(|| ClusterSummary { usage: None, origin: 1, timeline: 0, since: None }),
                     is_outdated: Arc::new(|| false),
                     conflicting_cluster: watch::Sender::default(),
                     fitness: told,

@@ -13,7 +13,7 @@ use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 use crate::journal::Journal;
-use crate::machine::{Defect, Machine, MachineId};
+use crate::machine::{Machine, MachineId};
 use crate::sys::ChangedFiles;
 
 const BROADCAST: [u8; 6] = [0xff; 6];
@@ -135,10 +135,6 @@ impl Link {
 
     fn send(&mut self, from: MachineId, bytes: Vec<u8>, machines: &[Machine], now: Duration) {
         let hardware = machines[usize::from(from.0)].hardware;
-        if hardware.defect == Some(Defect::LosesFrames) {
-            return;
-        }
-
         let frame = Frame { due: now + hardware.latency, from, bytes };
         if let Some(lease) = frame.arp().and_then(|(sender, ..)| self.leases.get_mut(&(sender, from))) {
             lease.claimed = now;

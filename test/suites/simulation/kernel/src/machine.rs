@@ -81,8 +81,6 @@ pub enum Defect {
     IgnoresDataSyncs,
     /// The same for the sync of a directory.
     IgnoresDirectorySyncs,
-    /// No Ethernet frame leaves the machine. TCP works.
-    LosesFrames,
 }
 
 /// Kills a process just before a sync, when it has the most to lose.

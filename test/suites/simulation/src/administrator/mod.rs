@@ -8,10 +8,14 @@
 //! | `snapshot restore` | Those that were acknowledged after `snapshot save` began |
 //! | `machine rejoin` | None |
 //!
+//! Two acts go to an extreme unless they have a kill. A blank server then starts long before all others. Older disks are
+//! those of a bare quorum, which writes more than its log keeps before the server with the newer data returns.
+//!
 //! After a reset or a restore, so may the writes that the other servers acknowledge until they are told of it. A reset
 //! that is the remedy for older disks may lose what those have acknowledged since, and nothing from before.
 
 mod commands;
+mod filler;
 pub mod remedies;
 
 use std::collections::BTreeSet;
@@ -35,6 +39,8 @@ use crate::{coverage, disks, paths, random};
 
 /// An image or a snapshot is taken within this time after the start of the round. The act follows it.
 pub const PRELUDE: Duration = Duration::from_secs(12);
+/// Longer than a server listens for a cluster.
+const HEAD_START: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// What the administrator has put by for an act.
@@ -68,9 +74,10 @@ impl<'a> Administrator<'a> {
     pub async fn prepare(&mut self) -> Result<()> {
         let (cluster, servers) = (self.cluster, self.cluster.servers());
         let imaged = match self.act.kind {
-            ActKind::OlderDisk => std::slice::from_ref(self.server),
-            ActKind::OlderDisks => servers,
-            _ => &[],
+            ActKind::OlderDisk => &vec![self.server],
+            ActKind::OlderDisks if !self.act.has_kill => &self.bare_quorum(),
+            ActKind::OlderDisks => &Vec::from_iter(servers),
+            _ => &Vec::new(),
         };
         let imaging = imaged.iter().map(|server| take_image(cluster, server, PRELUDE.mul_f64(self.random.random())));
         let imaging = try_join_all(imaging);
@@ -86,6 +93,12 @@ impl<'a> Administrator<'a> {
         let (snapshot, in_snapshot) = saved?;
         self.backups = Backups { images: images?, snapshot, in_snapshot };
         Ok(())
+    }
+
+    fn bare_quorum(&self) -> Vec<&'a Host> {
+        let mut voters = Vec::from_iter(self.cluster.servers().iter().filter(|server| server.votes.get()));
+        voters.truncate(voters.len() / 2 + 1);
+        voters
     }
 
     /// Keeps further faults from the disks and the power of the servers, until [`Self::switch_on`].
@@ -107,6 +120,9 @@ impl<'a> Administrator<'a> {
             ActKind::OlderDisk | ActKind::OlderDisks | ActKind::BlankDisk => {
                 self.change_disks()?;
                 cluster.set_trap(server, trap)?;
+                if !self.act.has_kill {
+                    self.go_to_extreme().await?;
+                }
             }
             ActKind::Reset => commands::take_over(cluster, server, Takeover::Reset, trap).await?,
             ActKind::Restore => {
@@ -122,10 +138,27 @@ impl<'a> Administrator<'a> {
         Ok(())
     }
 
+    async fn go_to_extreme(&mut self) -> Result<()> {
+        let (cluster, quorum) = (self.cluster, self.bare_quorum());
+        match self.act.kind {
+            ActKind::BlankDisk => {
+                cluster.change(self.server, |hardware| hardware.is_off = false)?;
+                sleep(HEAD_START).await;
+            }
+            ActKind::OlderDisks => {
+                quorum.iter().try_for_each(|server| cluster.change(server, |hardware| hardware.is_off = false))?;
+                filler::outgrow_log(cluster.api_of(quorum[0]), &mut self.random).await;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// The other servers may be off meanwhile, as after a power cut.
     fn change_disks(&mut self) -> Result<()> {
         let (cluster, server) = (self.cluster, self.server);
-        let are_all_off = self.act.kind == ActKind::OlderDisks || self.random.random_ratio(2, 3);
+        let is_extreme = self.act == Act { kind: ActKind::BlankDisk, has_kill: false };
+        let are_all_off = is_extreme || self.act.kind == ActKind::OlderDisks || self.random.random_ratio(2, 3);
         for host in cluster.servers().iter().filter(|host| are_all_off || host.id == server.id) {
             cluster.change(host, |hardware| hardware.is_off = true)?;
         }

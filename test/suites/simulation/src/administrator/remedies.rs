@@ -12,7 +12,7 @@ use super::Administrator;
 use super::commands::{self, Takeover};
 use crate::coverage::{self, Success};
 use crate::disks;
-use crate::rules::{equal_data, no_empty_cluster, stands_back};
+use crate::rules::{equal_data, stands_back};
 
 const LIMIT: Duration = Duration::from_mins(2);
 /// The time that the administrator gives servers to elect a leader, before following the advice of an outdated one.
@@ -80,10 +80,7 @@ impl Administrator<'_> {
 
             match choose(&states, begun.elapsed()) {
                 Remedy::NotNeeded => return Ok(()),
-                _ if begun.elapsed() > LIMIT => match no_empty_cluster::violation(cluster).await {
-                    Some(violation) => bail!("no_empty_cluster: {violation}"),
-                    None => bail!("settles: no remedy helps after {:?}: {states:?}", self.act),
-                },
+                _ if begun.elapsed() > LIMIT => bail!("settles: no remedy helps after {:?}: {states:?}", self.act),
                 Remedy::Wait => {}
                 Remedy::RejoinThrough(at) => self.rejoin_outdated(at, &states).await?,
                 Remedy::ResetOn(at) => self.reset_on(at).await?,

@@ -2,8 +2,9 @@
 
 mod bound_once;
 pub mod equal_data;
+pub mod keeps_vip;
 mod linearizable;
-pub mod no_empty_cluster;
+mod no_empty_cluster;
 mod no_lost_write;
 pub mod no_panic;
 mod one_leader;
@@ -33,8 +34,11 @@ fn named<const RULES: usize>(results: [(&str, Vec<String>); RULES]) -> Vec<Strin
 
 /// The rules for what the machines have done. Those about leaders and pods hold within each timeline.
 pub fn judge_history(records: &[Record]) -> Vec<String> {
-    let mut lines =
-        named([("no_panic", no_panic::violations(records)), ("stands_back", stands_back::violations(records))]);
+    let mut lines = named([
+        ("no_panic", no_panic::violations(records)),
+        ("stands_back", stands_back::violations(records)),
+        ("no_empty_cluster", no_empty_cluster::violations(records)),
+    ]);
     for records in timelines(records) {
         lines.extend(named([
             ("one_leader", one_leader::violations(records)),

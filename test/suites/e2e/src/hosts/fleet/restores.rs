@@ -96,7 +96,11 @@ fn has_data(servers: &[Host], name: &str) -> anyhow::Result<()> {
     for server in servers {
         let found = server.kubectl()?.run("get configmaps -o name")?;
         ensure!(found.contains(name) && !found.contains("later"), "{} has {found}", server.name);
-        ensure!(!has_text(server, "resync|K10", "/etc/coracle/config.yaml.d")?, "{} keeps a setting", server.name);
+        ensure!(
+            !has_text(server, "cluster-init: true|K10", "/etc/coracle/config.yaml.d")?,
+            "{} keeps a setting",
+            server.name
+        );
     }
     ensure!(cluster("plan")?.matches("up to date").count() == servers.len() + 1);
     Ok(())

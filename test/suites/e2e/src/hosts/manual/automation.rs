@@ -98,7 +98,7 @@ fn install(page: &Page, laptop: &Host, hosts: &mut [Host]) -> anyhow::Result<()>
 /// The new setting concerns only the servers.
 fn change(page: &Page, laptop: &Host, server: &Host) -> anyhow::Result<()> {
     page.with("\nvip:", "\nsnapshot-retention: 17\nvip:").run(laptop, "3. Write the playbook", 0)?;
-    let report = page.run(laptop, RUN, 0)?;
+    let report = page.with(" -e create_on=server-1", "").run(laptop, RUN, 0)?;
     ensure!(report.lines().any(|line| line.starts_with("agent-1") && line.contains("changed=0")), "{report}");
 
     let retention = server.coracle("settings --get snapshot-retention")?;

@@ -65,9 +65,10 @@ impl Year<'_> {
             ensure!(renewed > stopped, "the agent has sent no heartbeat to the restored server");
             Ok(())
         })?;
-        let join = format!("server {} --resync", self.join_flags(first)?);
+        let join = format!("server {}", self.join_flags(first)?);
+        let door = self.hosts[first].door()?;
         for other in (0..SERVERS).filter(|at| *at != first) {
-            self.hosts[other].launch(&join)?;
+            self.hosts[other].rejoin(&door, &join)?;
             wait_until_ready(&mut self.hosts[other])?;
         }
         Ok(())

@@ -1,12 +1,12 @@
-//! The name by which people and the bucket know a timeline of backups.
+//! The name by which people, servers and the bucket know a timeline.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The ID of a timeline's cluster, as in the name of its folder below `log`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// A random number. People see it with 16 hexadecimal digits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct TimelineId(pub u64);
 

@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 
 use self::plan::{Difference, EntryMark, LogPosition, OwnLog, Relation, VoterSet};
 use crate::log::LogStore;
+use crate::machine::StateMachine;
 use crate::types::LogId;
 
 /// A member that has not answered for this long is gone, and the others go on without its entries.
@@ -38,8 +39,10 @@ pub struct OutdatedServer {
     pub newer_server: String,
 }
 
-pub(crate) struct Timeline {
+/// What this member has found out about the timelines of the others.
+pub(crate) struct ForkWatch {
     log: LogStore,
+    machine: StateMachine,
     name: String,
     voters: Mutex<VoterSet>,
     sightings: Mutex<BTreeMap<u64, Sighting>>,
@@ -49,10 +52,11 @@ pub(crate) struct Timeline {
     outdated: Mutex<BTreeMap<u64, (OutdatedServer, LogPosition)>>,
 }
 
-impl Timeline {
-    pub(crate) fn new(log: LogStore, name: String) -> Self {
+impl ForkWatch {
+    pub(crate) fn new(log: LogStore, machine: StateMachine, name: String) -> Self {
         Self {
             log,
+            machine,
             name,
             voters: Mutex::default(),
             sightings: Mutex::default(),
@@ -75,7 +79,8 @@ impl Timeline {
 
     pub(crate) fn position(&self) -> io::Result<LogPosition> {
         let last = self.log.last_log_id().map(|last| self.mark_at(last.index())).transpose()?.flatten();
-        Ok(LogPosition { name: self.name.clone(), committed: self.committed()?, last, voters: self.voters() })
+        let (name, marks) = (self.name.clone(), self.machine.marks());
+        Ok(LogPosition { name, committed: self.committed()?, last, voters: self.voters(), marks })
     }
 
     fn mark_at(&self, index: u64) -> io::Result<Option<EntryMark>> {
@@ -112,10 +117,11 @@ impl Timeline {
 
     /// What the member at a position has and this one lacks, as far as this side can see.
     pub(crate) fn difference_to(&self, theirs: &LogPosition) -> io::Result<Difference> {
-        let mut difference = Difference::default();
+        let is_diverged = self.machine.marks().compare(&theirs.marks) == timeline::Relation::Forked;
+        let mut difference = Difference { is_diverged, ..Difference::default() };
         if let Some(committed) = theirs.committed {
             let relation = self.own_log_at(committed.id)?.relation_to(committed);
-            difference.is_diverged = relation == Relation::Diverges;
+            difference.is_diverged |= relation == Relation::Diverges;
             difference.committed_term = (relation == Relation::Lacks).then(|| committed.term());
         }
         // Their last entry may never be committed, so another one in its place means nothing, unless it has the same ID.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::marks::Marks;
 use crate::types::LogId;
 
 /// Names an entry on any timeline. The ID alone does not, because a member with an older disk uses terms a second time.
@@ -51,6 +52,7 @@ pub(crate) struct LogPosition {
     pub(crate) committed: Option<EntryMark>,
     pub(crate) last: Option<EntryMark>,
     pub(crate) voters: VoterSet,
+    pub(crate) marks: Marks,
 }
 
 /// What this member's log has at the index of another member's entry.
@@ -64,7 +66,7 @@ pub(crate) struct OwnLog {
 /// The relation of this member's log to an entry that another one knows to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Relation {
-    /// The log has it, or has dropped that place after a checkpoint and nothing speaks against it.
+    /// The log has it, or has dropped that place after a checkpoint. Then only the marks can speak against it.
     Holds,
     /// The log can still get it. That is the usual state of a follower that lags.
     Lacks,
