@@ -28,6 +28,8 @@ pub struct LogOptions {
 /// The number of chunks queued for a slow client.
 pub const QUEUE: usize = 16;
 const CHUNK: usize = 64 * 1024;
+/// The times of files are coarser than those of lines.
+const CLOCK_TICK: Duration = Duration::from_secs(1);
 /// How long the last lines of a container may take to reach the file after its exit.
 const LAST_LINES: Duration = Duration::from_millis(200);
 
@@ -136,6 +138,8 @@ async fn read_on(file: &mut impl io::Read, pending: &mut Vec<u8>, writer: &mut L
         if !writer.lines(&lines).await? {
             return Ok(false);
         }
+        // Lines that are left out need no client, so nothing else would make this task give way.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -149,15 +153,17 @@ struct LogWriter<'a> {
 
 impl LogWriter<'_> {
     async fn whole_part(&mut self, path: &Path) -> io::Result<bool> {
-        let file = fs::File::open(path)?;
-        let mut text = Vec::new();
-        let bounded = rotate_bound();
-        if path.extension().is_some_and(|e| e == "gz") {
-            flate2::read::MultiGzDecoder::new(file).take(bounded).read_to_end(&mut text)?;
-        } else {
-            file.take(bounded).read_to_end(&mut text)?;
+        let mut file = open(path)?;
+        // No line is younger than its file.
+        let modified = Timestamp::try_from(file.metadata()?.modified()?).map_err(io::Error::other)?;
+        if self.options.since.is_some_and(|since| modified + CLOCK_TICK < since) {
+            return Ok(true);
         }
-        self.lines(&text).await
+        if path.extension().is_some_and(|e| e == "gz") {
+            read_on(&mut flate2::read::MultiGzDecoder::new(file), &mut Vec::new(), self).await
+        } else {
+            read_on(&mut file, &mut Vec::new(), self).await
+        }
     }
 
     /// Sends the requested ones of these lines. Returns false if the client is gone or has everything it asked for.
@@ -193,11 +199,6 @@ impl LogWriter<'_> {
         }
         Ok(self.left != Some(0))
     }
-}
-
-/// Rotated parts are only slightly larger than the size that triggers rotation.
-fn rotate_bound() -> u64 {
-    256 << 20
 }
 
 /// The offset of the last `lines` lines before `end`. An incomplete last line does not count.
@@ -267,6 +268,22 @@ mod tests {
         let since = LogOptions { since, timestamps: true, ..base.clone() };
         assert_eq!(read(&path, since).await, "2026-01-01T00:00:04.000000000Z line4\n");
         assert_eq!(read(&path, LogOptions { only_stderr: Some(true), ..base }).await, "old\n");
+    }
+
+    #[tokio::test]
+    async fn a_rotated_part_is_read_in_chunks_and_only_if_it_is_young_enough() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("0.log");
+        let rotated = directory.path().join("0.log.20250101-000000");
+        fs::write(&path, "").expect("written");
+        fs::write(&rotated, log(60).repeat(1000)).expect("written");
+        let (sender, mut receiver) = mpsc::channel(QUEUE);
+        tokio::spawn(stream(path.clone(), LogOptions::default(), watch::channel(true).1, sender));
+        assert!(receiver.recv().await.expect("a piece").expect("read").len() <= CHUNK);
+
+        fs::File::open(&rotated).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("set");
+        let since = "2026-01-01T00:00:00Z".parse().ok();
+        assert_eq!(read(&path, LogOptions { since, ..LogOptions::default() }).await, "");
     }
 
     #[tokio::test]
