@@ -1,5 +1,7 @@
 //! Deletes events an hour after their last write. All entries have the same lifetime, so a single queue is in order of
 //! expiry. Every server follows all events, because the one that wrote an event may be gone by then.
+//!
+//! While the store is almost full, the oldest events go early.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,6 +17,8 @@ use crate::errors::from_storage;
 pub const LIFETIME: Duration = Duration::from_secs(3600);
 /// The delay after a failed deletion, as while the store has no quorum. Followers give the leader this long, too.
 const RETRY: Duration = Duration::from_secs(60);
+/// So many events stay in a store that is almost full, to tell what happens there.
+const KEPT: usize = 500;
 const PREFIX: &str = "/registry/core/events/";
 
 /// An event at its last write. A later write adds another entry with a newer revision.
@@ -40,10 +44,18 @@ pub async fn run(storage: &Storage, lifetime: Duration) -> ApiResult<()> {
     let mut changes = storage.watch(PREFIX, revision).map_err(from_storage)?;
     // Each call starts a task that lasts as long as the store.
     let leads = storage.leadership();
+    let mut crowding = storage.crowding();
+    let mut retry_at = Instant::now();
     loop {
-        let delay = if *leads.borrow() { Duration::ZERO } else { RETRY };
-        let next = entries.front().map(|entry| entry.due + delay);
+        let is_crowded = *crowding.borrow_and_update() && storage.count(PREFIX) > KEPT;
+        let due = |entry: &ExpiringEvent| match *leads.borrow() {
+            true if is_crowded => retry_at,
+            true => entry.due.max(retry_at),
+            false => entry.due.max(retry_at) + RETRY,
+        };
+        let next = entries.front().map(due);
         tokio::select! {
+            Ok(()) = crowding.changed() => {}
             change = changes.next() => match change {
                 Some(Ok(change)) if change.kind == EventKind::Deleted => {}
                 Some(Ok(change)) => entries.push_back(ExpiringEvent::new(&change.object, lifetime)),
@@ -53,7 +65,8 @@ pub async fn run(storage: &Storage, lifetime: Duration) -> ApiResult<()> {
                 let Some(entry) = entries.pop_front() else { continue };
                 if entry.is_about(storage.get(&entry.key).as_ref()) && !expire(storage, &entry).await {
                     // All later ones wait behind it.
-                    entries.push_front(ExpiringEvent { due: Instant::now() + RETRY, ..entry });
+                    retry_at = Instant::now() + RETRY;
+                    entries.push_front(entry);
                 }
             }
         }
@@ -119,5 +132,35 @@ mod tests {
             outcome = tokio::time::timeout(RETRY / 2, story) => outcome.unwrap(),
         }
         assert_eq!(storage.count(PREFIX), 0);
+    }
+
+    #[tokio::test]
+    async fn the_oldest_events_make_room() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = storage::Config { quota_bytes: 1 << 20, ..storage::Config::new(directory.path()) };
+        let storage = Storage::open(config).await.unwrap();
+        let object =
+            |size: usize| NewObject::encode(&json!({"a": "x".repeat(size)}), storage::SelectorAttributes::default());
+        let events = Vec::from_iter((0..KEPT + 5).map(|number| format!("{PREFIX}default/{number:03}")));
+        for result in futures::future::join_all(events.iter().map(|key| storage.create(key, object(0)))).await {
+            result.unwrap();
+        }
+        let mut changes = storage.watch(PREFIX, storage.revision().get()).unwrap();
+        let story = async {
+            for number in 0.. {
+                storage.create(&format!("/registry/core/secrets/default/{number}"), object(10_000)).await.unwrap();
+                if *storage.crowding().borrow() {
+                    break;
+                }
+            }
+            for key in &events[..5] {
+                assert_eq!(changes.next().await.unwrap().unwrap().object.key(), key);
+            }
+        };
+        tokio::select! {
+            ended = run(&storage, LIFETIME) => panic!("{ended:?}"),
+            outcome = tokio::time::timeout(RETRY / 2, story) => outcome.unwrap(),
+        }
+        assert_eq!(storage.count(PREFIX), KEPT);
     }
 }

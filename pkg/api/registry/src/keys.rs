@@ -1,6 +1,7 @@
 //! The keys of objects: `/registry/<group or core>/<plural>/[<namespace>/]<name>`.
 
 use model::Resource;
+use storage::Urgency;
 
 fn group(resource: &Resource) -> &'static str {
     if resource.storage_group.is_empty() { "core" } else { resource.storage_group }
@@ -55,9 +56,32 @@ pub fn shown(resource: &Resource, namespace: &str, name: &str) -> String {
     format!("/registry/{place}/{namespace}{name}")
 }
 
-/// Prefixes that can still be written when the store is full: without leader election and node status the cluster would
-/// stop.
-pub const VITAL: [&str; 2] = ["/registry/coordination.k8s.io/leases/", "/registry/core/nodes/"];
+/// Says what can still be written when the store is full. Without Leases and Nodes the cluster would stop, and without what
+/// controllers create, existing workloads would neither fail over nor roll out. Events tell of it, and make their own room.
+pub fn urgency(key: &[u8], body: &[u8]) -> Urgency {
+    let is_controlled = || String::from_utf8_lossy(body).contains(r#""controller":true"#);
+    match String::from_utf8_lossy(key).split('/').collect::<Vec<_>>()[..] {
+        [_, _, "coordination.k8s.io", "leases", ..] | [_, _, "core", "nodes", ..] => Urgency::Cluster,
+        [_, _, "core", "events", ..] | [_, _, "storage.k8s.io", "volumeattachments", ..] => Urgency::Workload,
+        [_, _, "core", "pods", ..]
+        | [_, _, "apps", "replicasets" | "controllerrevisions", ..]
+        | [_, _, "discovery.k8s.io", "endpointslices", ..]
+        | [_, _, "resource.k8s.io", "resourceclaims", ..]
+            if is_controlled() =>
+        {
+            Urgency::Workload
+        }
+        _ => Urgency::None,
+    }
+}
+
+/// Names the objects of a directory of keys, such as `deployments.apps in shop`.
+pub fn describe_directory(directory: &str) -> Option<String> {
+    let mut parts = directory.strip_prefix("/registry/")?.split('/');
+    let (group, plural) = (parts.next()?, parts.next()?);
+    let resource = if group == "core" { plural.to_owned() } else { format!("{plural}.{group}") };
+    Some(parts.next().map_or_else(|| resource.clone(), |namespace| format!("{resource} in {namespace}")))
+}
 
 /// The start of the keys of Secrets.
 pub const SECRETS: &str = "/registry/core/secrets/";

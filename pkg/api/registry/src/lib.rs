@@ -50,7 +50,7 @@ pub use call::{
 };
 pub use delete::DeleteOutcome;
 pub use forms::current as current_form;
-pub use keys::{SECRETS as SECRET_KEYS, VITAL as VITAL_KEYS, split as split_key};
+pub use keys::{SECRETS as SECRET_KEYS, describe_directory, split as split_key, urgency};
 pub use list::{ListError, ListPage, ListQuery, ResourceVersionMatch};
 pub use managed::{ApplyRequest, Check};
 pub use pods::set_condition;
@@ -153,6 +153,12 @@ impl Registry {
     /// Like [`Self::read`], without decoding.
     pub fn read_stored(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<StoredObject> {
         self.get(&*self.resource(group, plural)?, namespace, name).ok()
+    }
+
+    /// The current number of objects in a namespace. It reads none of them.
+    pub fn count_in(&self, group: &str, plural: &str, namespace: &str) -> usize {
+        let resource = self.resource(group, plural).filter(|resource| resource.namespaced);
+        resource.map_or(0, |resource| self.storage.count(&keys::prefix(&resource, Some(namespace))))
     }
 
     /// The current state of all objects of a resource; an empty namespace means all.

@@ -57,6 +57,12 @@ pub fn size_and_swap() -> Option<(u64, u64)> {
     Some((groups.iter().map(|group| group.limit as u64).fold(machine.mem_total, u64::min), machine.swap_total))
 }
 
+/// The memory of this process that is not a file, in memory or swapped out.
+pub fn used_bytes() -> Option<u64> {
+    let status = procfs::process::Process::myself().ok()?.status().ok()?;
+    Some((status.rssanon? + status.vmswap.unwrap_or(0)) << 10)
+}
+
 /// A kernel without cgroups has no such file.
 fn own_cgroups() -> String {
     std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default()

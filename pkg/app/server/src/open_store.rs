@@ -65,11 +65,14 @@ pub async fn open(
     config.timing = options.store.timing()?;
     config.version = store_report::version();
     config.quota_bytes = options.store.store_quota;
-    config.memory =
-        host::memory::size_and_swap().map(|(bytes, swap_bytes)| storage::MemberMemory { bytes, swap_bytes });
-    config.quota_exempt = registry::VITAL_KEYS.map(str::to_owned).into();
+    let memory =
+        |(bytes, swap_bytes)| storage::MemberMemory { bytes, swap_bytes, used_bytes: host::memory::used_bytes };
+    config.memory = host::memory::size_and_swap().map(memory);
     // The quota of a full store must be able to grow.
-    config.quota_exempt.push(cluster_settings::STORE_KEY.to_owned());
+    config.urgency_of = |key, body| match key == cluster_settings::STORE_KEY.as_bytes() {
+        true => storage::Urgency::Cluster,
+        false => registry::urgency(key, body),
+    };
     let storage = open_when_there_is_space(config).await.inspect_err(|_| {
         if let Some(joining) = &joining {
             joining.give_up();

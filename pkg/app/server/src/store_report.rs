@@ -59,18 +59,21 @@ pub fn unready_reason(storage: &Storage) -> Option<String> {
     wrong.then(|| format!("the state of this server differs from that of the others at revision {}", known.revision))
 }
 
-/// Problems that do not stop this server from serving requests.
+/// Problems that do not stop this server from serving requests. Anybody may read them, so they name no namespace.
 pub fn warnings(storage: &Storage) -> Vec<String> {
+    fullness(storage).into_iter().chain(differences(storage)).collect()
+}
+
+fn fullness(storage: &Storage) -> Option<String> {
+    storage.is_full().then(|| match storage.statistics().is_limited_by_memory {
+        true => "the store is full for the smallest server's memory".to_owned(),
+        false => "the store is full (--store-quota)".to_owned(),
+    })
+}
+
+fn differences(storage: &Storage) -> Vec<String> {
     let known = storage.integrity();
     let mut warnings = Vec::new();
-    if storage.is_full() {
-        let limit = if storage.statistics().is_limited_by_memory {
-            "for the smallest server's memory"
-        } else {
-            "(--store-quota)"
-        };
-        warnings.push(format!("the store is full {limit}"));
-    }
     if known.unclear {
         warnings.extend(known.problem());
     } else if !known.own && !known.differing.is_empty() {
@@ -82,15 +85,26 @@ pub fn warnings(storage: &Storage) -> Vec<String> {
 
 /// The warning before the store is full.
 pub fn almost_full(storage: &Storage) -> Option<Problem> {
-    let own = storage.statistics();
-    let used = own.store.bytes + own.store.ring_bytes as u64;
-    let message = format!("the store has {} of at most {}", ByteSize(used), ByteSize(own.quota_bytes));
+    let own = Some(storage.statistics()).filter(|own| own.is_almost_full)?;
+    let [used, most] = [own.store.bytes + own.store.ring_bytes as u64, own.quota_bytes].map(ByteSize);
+    let message = format!("the store has {used} of at most {most}; {}", largest_parts(storage));
     let remedy = remedies::of_full_store(own.quota_bytes, own.is_limited_by_memory);
-    own.is_almost_full.then(|| Problem::new(area::SERVERS, "StoreAlmostFull", "", message, &remedy))
+    Some(Problem::new(area::SERVERS, "StoreAlmostFull", "", message, &remedy))
+}
+
+/// Names the three kinds and namespaces that take the most bytes.
+fn largest_parts(storage: &Storage) -> String {
+    let mut sizes = Vec::from_iter(storage.sizes());
+    sizes.sort_by_key(|(_, (_, bytes))| std::cmp::Reverse(*bytes));
+    let describe = |(directory, (count, bytes)): &(String, (u64, u64))| {
+        Some(format!("{count} {} ({})", registry::describe_directory(directory)?, ByteSize(*bytes)))
+    };
+    format!("its largest parts are {}", Vec::from_iter(sizes.iter().filter_map(describe).take(3)).join(", "))
 }
 
 /// All problems, including those of this server's own store.
 pub fn problems(storage: &Storage) -> Vec<String> {
     let known = storage.integrity();
-    known.problem().filter(|_| !known.unclear).into_iter().chain(warnings(storage)).collect()
+    let full = fullness(storage).map(|finding| format!("{finding}; {}", largest_parts(storage)));
+    known.problem().filter(|_| !known.unclear).into_iter().chain(full).chain(differences(storage)).collect()
 }

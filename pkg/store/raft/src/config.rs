@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::log::{LogConfig, SyncHistogram};
 use crate::memory::MemberMemory;
 use crate::peer::PeerConfig;
+use crate::quota::{Urgency, UrgencyOf};
 use crate::timing::Timing;
 
 /// Saves a state elsewhere, and blocks until it is on the disk.
@@ -55,8 +54,8 @@ pub struct Config {
     pub quota_bytes: u64,
     /// The memory of this member's machine. That of the smallest member lowers the size limit.
     pub memory: Option<MemberMemory>,
-    /// Keys with one of these prefixes may still be written beyond the limit while its reserve lasts.
-    pub quota_exempt: Vec<Bytes>,
+    /// Says which writes go on beyond the limit while its reserve lasts.
+    pub urgency_of: UrgencyOf,
     /// How often the members compare their states.
     pub compare_every: Duration,
     /// Heartbeats and election timeouts.
@@ -84,7 +83,7 @@ impl Config {
             read_timeout: Duration::from_secs(5),
             quota_bytes: 0,
             memory: None,
-            quota_exempt: Vec::new(),
+            urgency_of: |_, _| Urgency::None,
             compare_every: Duration::from_secs(5 * 60),
             timing: Timing::default(),
             version: String::new(),

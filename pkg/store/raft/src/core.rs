@@ -26,7 +26,6 @@ use crate::identity::MemberIdentity;
 use crate::integrity_state::IntegrityState;
 use crate::log::LogStore;
 use crate::machine::StateMachine;
-use crate::memory::MemberMemory;
 use crate::packet_loss::PacketLoss;
 use crate::peer::{PeerLink, PeerLinks, Peers, forward, wire};
 use crate::quota::StoreQuota;
@@ -141,11 +140,7 @@ impl MemberCore {
             leads_since: Mutex::new(None),
             changing: tokio::sync::Mutex::default(),
             read_rounds: AtomicU64::new(0),
-            quota: StoreQuota::new(
-                config.quota_bytes,
-                config.memory.map(MemberMemory::capacity),
-                config.quota_exempt.clone(),
-            ),
+            quota: StoreQuota::new(config.quota_bytes, config.memory, config.urgency_of),
             log_bytes_kept: config.log_bytes_kept,
             integrity_state,
             silence: FollowerTimer::new(timeouts.clone()),

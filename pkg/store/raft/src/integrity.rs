@@ -97,7 +97,7 @@ impl MemberCore {
             checkpoints,
             checkpoint_failures,
             quota_bytes: self.quota.limit(&self.store),
-            capacity_bytes: self.quota.own_capacity(),
+            capacity_bytes: self.quota.own_capacity(&self.store),
             is_limited_by_memory: self.quota.is_limited_by_memory(&self.store),
             quota_alarm: self.quota.alarm(&self.store),
             digest: None,

@@ -107,6 +107,7 @@ pub use node::Node;
 pub use packet_loss::PacketLoss;
 pub use peer::{Member, PEER_SERVER_NAME, PeerConfig};
 pub use quota::HISTORY_SHARE;
+pub use quota::{Urgency, UrgencyOf};
 pub use timing::Timing;
 pub use verdict::Verdict;
 pub use verify::{FileProblem, VerifiedFile, verify};

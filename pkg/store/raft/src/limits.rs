@@ -13,8 +13,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The shortest time between two rounds of questions.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Asks after each change of the leader or the members, and after a refused write, which more memory may have cured. Each
-/// comparison of the states brings the limits too.
+/// Asks after each change of the leader or the members, when the state grows or shrinks, and after a refused write,
+/// which more memory may have cured. Each comparison of the states brings the limits too.
 pub(crate) async fn keep_limits_known(core: Arc<MemberCore>) {
     let mut changes = core.role_changes.clone();
     loop {
@@ -26,7 +26,7 @@ pub(crate) async fn keep_limits_known(core: Arc<MemberCore>) {
         sleep(PAUSE).await;
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = core.quota.refusals.notified() => {}
+            () = core.quota.needs_capacities.notified() => {}
         }
     }
 }

@@ -335,6 +335,11 @@ impl Node {
         self.core.integrity_state.known()
     }
 
+    /// Follows whether the state is almost full, or full. Only the leader's value is current.
+    pub fn crowding(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.core.quota.is_crowded.subscribe()
+    }
+
     /// Whether the state has reached its size limit, so that only writes that shrink it are accepted.
     pub fn is_full(&self) -> bool {
         self.core.quota.alarm(&self.core.store)

@@ -2,8 +2,8 @@
 //!
 //! The leader enforces it before it proposes, so all members agree. Writes that help to get below the limit are still
 //! accepted: deletions and smaller versions always, and small additions until a reserve is used up, because a deletion
-//! often begins with a mark on the object. So are all writes under the exempt prefixes, which the cluster itself needs
-//! to work. Upstream's store refuses these too, and with them the way out.
+//! often begins with a mark on the object. So are the writes that the cluster and its workloads need to go on: see
+//! [`Urgency`]. Upstream's store refuses these too, and with them the way out.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use mvcc::{Operation, Record, Store, Transaction};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+
+use crate::memory::MemberMemory;
 
 /// The reserve above the limit, and how far below it the state must be for the alarm to end, as a fraction of the
 /// limit.
@@ -25,19 +27,41 @@ const WARNING_PERCENT: u64 = 80;
 /// The most that the history may take, as a fraction of the limit. It counts against the limit, and must not use it up.
 pub const HISTORY_SHARE: u64 = 8;
 
+/// The members measure their memory again when the weight has changed by this fraction of the limit.
+const MEASURE_EVERY: u64 = 128;
+
+/// How much of the reserve a new or much larger object may use. Each kind leaves some to the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    None,
+    /// It keeps an existing workload running.
+    Workload,
+    /// The cluster itself needs it.
+    Cluster,
+}
+
+/// Takes a key and a body.
+pub type UrgencyOf = fn(&[u8], &[u8]) -> Urgency;
+
 /// The limit, and whether it was reached.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct StoreQuota {
     /// The setting `store-quota`. With 0, neither it nor the memory limits the state.
     configured: u64,
     /// What fits into this member's memory; 0 if that is unknown.
-    own_capacity: u64,
+    own_capacity: AtomicU64,
+    memory: Option<MemberMemory>,
+    /// The weight at the last request for a measurement.
+    measured_at: AtomicU64,
     /// The last known capacity of each other member.
     others: Mutex<BTreeMap<u64, u64>>,
     /// The smallest capacity of all.
     capacity: AtomicU64,
-    pub(crate) refusals: Notify,
-    exempt: Vec<Bytes>,
+    /// Asks for the present capacities of all members.
+    pub(crate) needs_capacities: Notify,
+    /// Whether the last write that this member admitted or refused found the state almost full, or full.
+    pub(crate) is_crowded: watch::Sender<bool>,
+    urgency_of: UrgencyOf,
     /// The alarm ends when the weight is not larger than this; 0 while there is no alarm.
     ends_at: AtomicU64,
     /// The weight at which the reserve begins. It is above the limit if that was lowered, or is new in this version.
@@ -45,16 +69,31 @@ pub(crate) struct StoreQuota {
 }
 
 impl StoreQuota {
-    pub(crate) fn new(configured: u64, capacity: Option<u64>, exempt: Vec<Bytes>) -> Self {
-        let own_capacity = capacity.unwrap_or(0);
-        let quota = Self { configured, own_capacity, exempt, ..Self::default() };
+    pub(crate) fn new(configured: u64, memory: Option<MemberMemory>, urgency_of: UrgencyOf) -> Self {
+        let quota = Self {
+            configured,
+            own_capacity: memory.map_or(0, MemberMemory::capacity).into(),
+            memory,
+            measured_at: AtomicU64::default(),
+            others: Mutex::default(),
+            capacity: AtomicU64::default(),
+            needs_capacities: Notify::new(),
+            is_crowded: watch::Sender::default(),
+            urgency_of,
+            ends_at: AtomicU64::default(),
+            reserve_start: AtomicU64::default(),
+        };
         quota.take_smallest(&BTreeMap::new());
         quota
     }
 
-    /// What this member reports to the others.
-    pub(crate) fn own_capacity(&self) -> u64 {
-        self.own_capacity
+    /// Measures what this member reports to the others.
+    pub(crate) fn own_capacity(&self, store: &Store) -> u64 {
+        let Some(memory) = self.memory else { return 0 };
+        let weight = store.used_bytes() + store.key_count() * OBJECT_BYTES;
+        let capacity = memory.measured_capacity(self.own_capacity.load(Ordering::Relaxed), weight);
+        self.own_capacity.store(capacity, Ordering::Relaxed);
+        capacity
     }
 
     /// Takes the capacities of all other members. One that has not answered keeps its earlier capacity.
@@ -65,6 +104,7 @@ impl StoreQuota {
         let known = |(id, capacity): (u64, Option<u64>)| Some((id, capacity.or(others.get(&id).copied())?));
         *others = capacities.into_iter().filter_map(known).collect();
 
+        self.own_capacity(store);
         let smallest = self.take_smallest(&others);
         if self.configured > 0 {
             store.limit_history(usize::try_from(smallest / HISTORY_SHARE).unwrap_or(usize::MAX));
@@ -73,7 +113,7 @@ impl StoreQuota {
 
     /// Makes the smallest of these capacities and our own the limit, and returns it.
     fn take_smallest(&self, others: &BTreeMap<u64, u64>) -> u64 {
-        let all = others.values().chain([&self.own_capacity]).copied();
+        let all = others.values().copied().chain([self.own_capacity.load(Ordering::Relaxed)]);
         let smallest = all.filter(|capacity| *capacity > 0).min().unwrap_or(u64::MAX);
         if self.capacity.swap(smallest, Ordering::Relaxed) != smallest {
             self.ends_at.store(0, Ordering::Relaxed);
@@ -109,6 +149,7 @@ impl StoreQuota {
         if weight_max == 0 {
             return Ok(());
         }
+        self.note_weight(weight, weight_max);
         let start = weight.max(weight_max);
         let reserve_start = self.reserve_start.fetch_min(start, Ordering::Relaxed).min(start);
         if !self.is_on(weight) && weight + transaction.len() as u64 <= weight_max {
@@ -116,7 +157,9 @@ impl StoreQuota {
         }
         // A transaction that cannot be read changes nothing.
         let Ok(read) = Transaction::decode(transaction.clone()) else { return Ok(()) };
-        if self.may_go_on(store, &read, (reserve_start + weight_max / RESERVE).saturating_sub(weight)) {
+        // The history has a limit of its own. If it counted here, the writes of a failover would use up its reserve.
+        let without_history = weight.saturating_sub(store.statistics().ring_bytes as u64);
+        if self.may_go_on(store, &read, (reserve_start + weight_max / RESERVE).saturating_sub(without_history)) {
             return Ok(());
         }
         self.refused(store);
@@ -137,12 +180,24 @@ impl StoreQuota {
         ))
     }
 
-    /// New objects get only half of the reserve, so that they cannot stop deletions and the renewals of Leases.
-    fn may_go_on(&self, store: &Store, transaction: &Transaction, mut room: u64) -> bool {
+    fn note_weight(&self, weight: u64, weight_max: u64) {
+        let is_crowded = weight > weight_max / 100 * WARNING_PERCENT;
+        if *self.is_crowded.borrow() != is_crowded {
+            self.is_crowded.send_replace(is_crowded);
+        }
+        if self.memory.is_some()
+            && weight.abs_diff(self.measured_at.load(Ordering::Relaxed)) > weight_max / MEASURE_EVERY
+        {
+            self.measured_at.store(weight, Ordering::Relaxed);
+            self.needs_capacities.notify_one();
+        }
+    }
+
+    /// Only small additions get all of the reserve, so that nothing can stop deletions and the renewals of Leases.
+    fn may_go_on(&self, store: &Store, transaction: &Transaction, room: u64) -> bool {
         let mut added = 0;
         let mut removed = 0;
-        let mut from_reserve = true;
-        let mut are_all_small = true;
+        let mut least_urgent = None;
         for operation in &transaction.operations {
             let there = |key: &Bytes| store.get(key).map_or(0, |record| size(&record));
             match operation {
@@ -151,17 +206,22 @@ impl StoreQuota {
                     let after = key.len() + body.len() + attributes.len();
                     added += after;
                     removed += before;
-                    let small = before > 0 && after <= before + SMALL_BYTES;
-                    are_all_small &= small;
-                    from_reserve &= small || self.exempt.iter().any(|prefix| key.starts_with(prefix));
+                    if before == 0 || after > before + SMALL_BYTES {
+                        let urgency = (self.urgency_of)(key, body);
+                        least_urgent = Some(least_urgent.map_or(urgency, |least: Urgency| least.min(urgency)));
+                    }
                 }
                 Operation::Delete { key } => removed += there(key),
             }
         }
-        if !are_all_small {
-            room = room.saturating_sub(self.weight_max() / RESERVE / 2);
-        }
-        added <= removed || (from_reserve && (added - removed) as u64 <= room)
+        let reserve = self.weight_max() / RESERVE;
+        let room = match least_urgent {
+            None => room,
+            Some(Urgency::Cluster) => room.saturating_sub(reserve / 4),
+            Some(Urgency::Workload) => room.saturating_sub(reserve / 2),
+            Some(Urgency::None) => 0,
+        };
+        added.saturating_sub(removed) as u64 <= room
     }
 
     /// Whether the limit was reached and the state is not yet well below it again.
@@ -188,17 +248,18 @@ impl StoreQuota {
     /// Records that this member or its leader refused a write.
     pub(crate) fn refused(&self, store: &Store) {
         self.raise(self.weight(store));
-        self.refusals.notify_one();
+        self.needs_capacities.notify_one();
     }
 
-    /// A single write may be refused for its own size; the alarm is only for a state that is too large.
+    /// A single write may be refused for its own size; the alarm is only for a state that is too large. Its end stays
+    /// where the first refusal has put it.
     fn raise(&self, weight: u64) {
         let weight_max = self.weight_max();
         if weight_max == 0 || weight < weight_max / 2 {
             return;
         }
         let ends_at = weight.min(weight_max) - weight_max / RESERVE;
-        if self.ends_at.swap(ends_at.max(1), Ordering::Relaxed) == 0 {
+        if self.ends_at.compare_exchange(0, ends_at.max(1), Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             tracing::error!(
                 used = weight,
                 quota = weight_max,

@@ -43,6 +43,6 @@ pub use raft::{
     OutdatedServer, PEER_SERVER_NAME, PacketLoss, PeerConfig, StateReport, Timing, VerifiedFile, verify,
 };
 pub use resource_version::{InvalidResourceVersion, ResourceVersion};
-pub use storage::{Config, MemberMemory, Statistics, Storage};
+pub use storage::{Config, MemberMemory, Statistics, Storage, Urgency};
 pub use update::{UpdateChange, UpdateError, UpdateOutcome};
 pub use watch::{Watch, WatchEnd, WatchEvent};

@@ -104,7 +104,10 @@ pub(crate) fn list(
             page.remaining = Some(snapshot.count_after(prefix.as_bytes(), key.as_bytes()) as u64);
         }
         page.next = Some(key);
-        store.pin(&snapshot, Instant::now());
+        // Who asks for one object wants to know how many there are, and reads no further. The history serves the others.
+        if options.limit > 1 {
+            store.pin(&snapshot, Instant::now());
+        }
     }
     Ok(page)
 }

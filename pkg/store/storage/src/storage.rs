@@ -12,7 +12,7 @@ use crate::{
     StoredPage, Watch, list,
 };
 
-pub use raft::{MemberMemory, Statistics};
+pub use raft::{MemberMemory, Statistics, Urgency};
 
 /// A server that lags behind by up to this many log entries can catch up from the log. Beyond that it needs the whole
 /// state, which ends its watches.
@@ -46,8 +46,8 @@ pub struct Config {
     pub quota_bytes: u64,
     /// The memory of this server. That of the smallest one lowers the limit.
     pub memory: Option<MemberMemory>,
-    /// Keys with one of these prefixes may still be written beyond the limit, within a reserve.
-    pub quota_exempt: Vec<String>,
+    /// Says which writes go on beyond the limit, within a reserve.
+    pub urgency_of: raft::UrgencyOf,
     /// Heartbeats and election timeouts.
     pub timing: Timing,
     /// The program's version, which this server reports to the others.
@@ -73,7 +73,7 @@ impl Config {
             keep_state: None,
             quota_bytes: 0,
             memory: None,
-            quota_exempt: Vec::new(),
+            urgency_of: |_, _| Urgency::None,
             timing: Timing::default(),
             version: String::new(),
             encryption: Encryption::default(),
@@ -148,7 +148,7 @@ impl Storage {
         node.version = config.version;
         node.quota_bytes = config.quota_bytes;
         node.memory = config.memory;
-        node.quota_exempt = config.quota_exempt.into_iter().map(Bytes::from).collect();
+        node.urgency_of = config.urgency_of;
         let node = Node::open(node).await?;
         Ok(Self {
             inner: Arc::new(SharedStorage {

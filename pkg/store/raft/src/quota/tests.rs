@@ -17,6 +17,19 @@ fn one(operation: Operation) -> Transaction {
     Transaction { preconditions: Vec::new(), operations: vec![operation] }
 }
 
+fn urgency_of(key: &[u8], _: &[u8]) -> Urgency {
+    match key.get(..3) {
+        Some(b"/le") => Urgency::Cluster,
+        Some(b"/po") => Urgency::Workload,
+        _ => Urgency::None,
+    }
+}
+
+/// For capacities of a few megabytes, which are an eighth of the memory.
+fn with_capacity(capacity: u64) -> Option<MemberMemory> {
+    Some(MemberMemory { bytes: capacity * 8, swap_bytes: 0, used_bytes: || None })
+}
+
 /// Applies the operation if it is admitted.
 fn write(quota: &StoreQuota, store: &Store, operation: Operation) -> bool {
     let transaction = one(operation);
@@ -39,7 +52,7 @@ fn full() -> std::sync::Arc<Store> {
 #[test]
 fn what_makes_a_full_store_smaller_goes_on_and_what_makes_it_larger_does_not() {
     let store = full();
-    let quota = StoreQuota::new(store.used_bytes() - 1, None, vec![Bytes::from_static(b"/leases/")]);
+    let quota = StoreQuota::new(store.used_bytes() - 1, None, urgency_of);
     for (what, operation, expected) in [
         ("a creation", put("/k/new", 10), false),
         ("a much larger version", put("/k/1", 15_000), false),
@@ -64,7 +77,7 @@ fn what_makes_a_full_store_smaller_goes_on_and_what_makes_it_larger_does_not() {
 fn the_reserve_ends() {
     let store = full();
     let used = store.used_bytes();
-    let quota = StoreQuota::new(used, None, Vec::new());
+    let quota = StoreQuota::new(used, None, urgency_of);
     let grown = (0..100).take_while(|number| write(&quota, &store, put(&format!("/k/{number}"), 14_000))).count();
     assert!((10..=used / RESERVE / 4000).contains(&(grown as u64)), "{grown}");
     assert!(write(&quota, &store, put("/k/99", 9000)));
@@ -73,7 +86,7 @@ fn the_reserve_ends() {
 #[test]
 fn a_store_far_above_its_limit_accepts_leases_and_the_marks_of_deletions() {
     let store = full();
-    let quota = StoreQuota::new(store.used_bytes() / 2, None, vec![Bytes::from_static(b"/leases/")]);
+    let quota = StoreQuota::new(store.used_bytes() / 2, None, urgency_of);
 
     let leases = (0..1000).take_while(|number| write(&quota, &store, put(&format!("/leases/{number}"), 500))).count();
     assert!((10..100).contains(&leases), "{leases}");
@@ -85,7 +98,7 @@ fn a_store_far_above_its_limit_accepts_leases_and_the_marks_of_deletions() {
 #[test]
 fn small_objects_fill_the_memory_with_their_number() {
     let store = Store::new(HistoryLimits { ring_bytes_max: 0, ..HistoryLimits::default() });
-    let quota = StoreQuota::new(1 << 30, Some(100 * OBJECT_BYTES), Vec::new());
+    let quota = StoreQuota::new(1 << 30, with_capacity(100 * OBJECT_BYTES), urgency_of);
     let mut first_warning = None;
     let accepted = (0..1000).take_while(|number| {
         first_warning = first_warning.or(quota.is_almost_full(&store).then_some(*number));
@@ -101,7 +114,7 @@ fn small_objects_fill_the_memory_with_their_number() {
 #[test]
 fn the_alarm_ends_by_itself_when_there_is_space_to_spare() {
     let store = full();
-    let quota = StoreQuota::new(store.used_bytes() + 100, None, Vec::new());
+    let quota = StoreQuota::new(store.used_bytes() + 100, None, urgency_of);
     assert!(!quota.alarm(&store));
     let creation = one(put("/k/new", 1000)).encode();
     assert!(quota.admit(&store, &creation).is_err());
@@ -121,7 +134,7 @@ fn the_alarm_ends_by_itself_when_there_is_space_to_spare() {
 #[test]
 fn without_a_limit_nothing_is_refused() {
     let store = full();
-    let quota = StoreQuota::new(0, None, Vec::new());
+    let quota = StoreQuota::new(0, None, urgency_of);
     assert_eq!(quota.admit(&store, &one(put("/k/new", 1_000_000)).encode()), Ok(()));
     assert!(!quota.alarm(&store));
 }
@@ -130,7 +143,7 @@ fn without_a_limit_nothing_is_refused() {
 fn the_smallest_member_decides_until_it_has_grown_or_left() {
     let store = full();
     let (used, creation) = (store.used_bytes(), one(put("/k/new", 1000)).encode());
-    let quota = StoreQuota::new(used * 4, Some(used * 2), Vec::new());
+    let quota = StoreQuota::new(used * 4, with_capacity(used * 2), urgency_of);
     assert_eq!(quota.admit(&store, &creation), Ok(()));
 
     for (others, is_admitted) in [
@@ -151,7 +164,7 @@ fn the_smallest_member_decides_until_it_has_grown_or_left() {
 fn the_history_of_a_large_member_does_not_fill_the_limit_of_a_small_one() {
     const SMALLEST: u64 = 1 << 20;
     let store = Store::new(HistoryLimits::default());
-    let quota = StoreQuota::new(1 << 30, Some(1 << 30), Vec::new());
+    let quota = StoreQuota::new(1 << 30, with_capacity(1 << 30), urgency_of);
     let update_often = || (0..200).all(|_| write(&quota, &store, put("/k/1", 10_000)));
 
     quota.note_others(&store, [(2, Some(SMALLEST))]);
@@ -162,4 +175,41 @@ fn the_history_of_a_large_member_does_not_fill_the_limit_of_a_small_one() {
     quota.note_others(&store, []);
     assert!(update_often());
     assert!(store.used_bytes() > SMALLEST, "the history grows again when the small member has left");
+}
+
+#[test]
+fn refusals_do_not_move_the_end_of_the_alarm() {
+    let store = full();
+    let quota = StoreQuota::new(store.used_bytes() + 100, None, urgency_of);
+    let refused = (0..50).take_while(|number| {
+        let is_refused = !write(&quota, &store, put("/k/new", 1000));
+        assert!(write(&quota, &store, delete(&format!("/k/{number}"))));
+        is_refused
+    });
+    assert_eq!(refused.count(), 7, "a sixteenth of 100 objects");
+}
+
+#[test]
+fn pods_use_a_part_of_the_reserve_and_leave_some_to_leases() {
+    let store = full();
+    let quota = StoreQuota::new(store.used_bytes(), None, urgency_of);
+    let fitting =
+        |prefix: &str| (0..1000).take_while(|n| write(&quota, &store, put(&format!("{prefix}{n}"), 1000))).count();
+    let [pods, leases] = ["/pods/", "/leases/"].map(fitting);
+    assert!((20..32).contains(&pods) && (10..16).contains(&leases), "{pods} {leases}");
+    assert!(write(&quota, &store, put("/k/1", 10_200)), "a mark");
+}
+
+#[test]
+fn a_member_that_is_short_of_memory_refuses_below_its_estimate() {
+    let store = full();
+    let memory = MemberMemory { bytes: 16 << 20, swap_bytes: 0, used_bytes: || Some(12 << 20) };
+    let quota = StoreQuota::new(1 << 30, Some(memory), urgency_of);
+    assert!(write(&quota, &store, put("/k/before", 10)));
+
+    quota.note_others(&store, []);
+    assert!(!write(&quota, &store, put("/k/new", 10)));
+    (0..7).for_each(|number| assert!(write(&quota, &store, delete(&format!("/k/{number}")))));
+    quota.note_others(&store, []);
+    assert!(write(&quota, &store, put("/k/new", 10)));
 }
