@@ -18,7 +18,6 @@ pub mod quota;
 mod reader;
 mod reinvocation;
 pub mod request;
-pub mod resources;
 pub mod settings;
 #[cfg(test)]
 mod testing;

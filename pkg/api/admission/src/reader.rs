@@ -27,6 +27,16 @@ pub trait ObjectReader: Send + Sync {
     /// All objects of a resource, sorted by name. An empty namespace means all.
     fn list(&self, resource: &GroupResource, namespace: &str) -> Vec<Arc<Value>>;
 
+    /// Like [`list`](Self::list), but may parse each object only when it is taken, so that many need little memory.
+    fn scan(&self, resource: &GroupResource, namespace: &str) -> Box<dyn Iterator<Item = Arc<Value>>> {
+        Box::new(self.list(resource, namespace).into_iter())
+    }
+
+    /// The number of objects in a namespace; none of a resource without namespaces.
+    fn count(&self, resource: &GroupResource, namespace: &str) -> usize {
+        self.list(resource, namespace).len()
+    }
+
     /// Like [`list`](Self::list) for all namespaces, but may skip objects whose JSON lacks the text, to avoid parsing them.
     fn list_containing(&self, resource: &GroupResource, _text: &str) -> Vec<Arc<Value>> {
         self.list(resource, "")

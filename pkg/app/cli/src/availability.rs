@@ -7,7 +7,6 @@ use availability::{FailoverSettings, NodeFocus, StoreMember};
 use config::availability::AvailabilityOptions;
 use config::store::StoreOutputFormat;
 use futures::future::LocalBoxFuture;
-use server::quota_usage::AdmissionUsage;
 
 use crate::admin;
 
@@ -31,7 +30,7 @@ pub fn run(options: &AvailabilityOptions) -> LocalBoxFuture<'_, anyhow::Result<(
             only.name = servers.node_name;
         }
         let snapshot = availability::read(&admin::connect(&options.admin).await?, NodeFocus::All).await?;
-        let mut report = availability::predict(&snapshot, &settings, &members, &AdmissionUsage);
+        let mut report = availability::predict(&snapshot, &settings, &members);
         if let Some(unknown) = options.nodes.iter().find(|name| report.nodes.iter().all(|node| node.name != **name)) {
             bail!("there is no node {unknown:?}");
         }

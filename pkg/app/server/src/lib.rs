@@ -46,7 +46,6 @@ mod own_cluster;
 mod peer_topic;
 mod pod_admission;
 mod problems;
-pub mod quota_usage;
 mod readiness;
 mod remove_deleted_servers;
 mod rivals;

@@ -13,8 +13,6 @@ use families::PerFamily;
 use ipnet::IpNet;
 use tokio::task::JoinHandle;
 
-use crate::quota_usage::AdmissionUsage;
-
 pub fn start_scheduler(config: scheduler::Config, shutdown: &Shutdown) -> JoinHandle<()> {
     shutdown.spawn(scheduler::run(config, shutdown.clone()))
 }
@@ -56,11 +54,9 @@ pub fn start_controllers(
         node_grace: controllers.node_grace,
         spare_pods: controllers.spare_pods,
         ended_pods_max: controllers.ended_pods_max,
-        quota_usage: Some(Arc::new(AdmissionUsage)),
-        forecast: controllers.failover.map(|settings| {
-            Arc::new(availability::EventForecaster { settings, quota_usage: Arc::new(AdmissionUsage) })
-                as Arc<dyn LostNodeForecast>
-        }),
+        forecast: controllers
+            .failover
+            .map(|settings| Arc::new(availability::EventForecaster { settings }) as Arc<dyn LostNodeForecast>),
         signers: controllers.signers,
         token_signer: controllers.token_signer,
         local_storage: controllers.local_storage,

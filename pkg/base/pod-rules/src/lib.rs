@@ -1,9 +1,12 @@
 //! Rules about a pod on which the API server, the scheduler and the kubelet must agree.
 //!
 //! [`PodResources`] has the totals and the QoS class, [`ResourceStatus`] the amounts during a resize, [`references`] the
-//! objects that a pod names, and [`priority`] the meaning of "critical".
+//! objects that a pod names, [`priority`] the meaning of "critical", and [`quota`] what pods and other objects use of a
+//! ResourceQuota.
 
+pub mod amounts;
 pub mod priority;
+pub mod quota;
 pub mod references;
 mod resize;
 mod resource_list;

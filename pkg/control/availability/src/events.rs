@@ -1,11 +1,9 @@
 //! The texts of the Events for pods that wait on a lost node.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use client::{Client, ObjectReference};
 use component_base::task::spawn_blocking;
-use controller::QuotaUsage;
 use controller::lost_nodes::{LostNodeForecast, WaitingPod};
 use futures::future::BoxFuture;
 
@@ -20,7 +18,6 @@ use crate::table::about;
 #[derive(Clone)]
 pub struct EventForecaster {
     pub settings: FailoverSettings,
-    pub quota_usage: Arc<dyn QuotaUsage>,
 }
 
 impl LostNodeForecast for EventForecaster {
@@ -29,14 +26,14 @@ impl LostNodeForecast for EventForecaster {
         client: Client,
         nodes: BTreeSet<String>,
     ) -> BoxFuture<'static, Result<Vec<WaitingPod>, controller::Error>> {
-        let Self { settings, quota_usage } = self.clone();
+        let Self { settings } = self.clone();
         Box::pin(async move {
             let snapshot = read(&client, NodeFocus::Nodes(nodes)).await.map_err(|error| match error {
                 crate::read::Error::List { cause, .. } => controller::Error::Client(cause),
                 crate::read::Error::Decode { cause, .. } => controller::Error::Serde(cause),
             })?;
             // The servers answer, so they have a quorum and need not be listed.
-            let work = move || waiting_pods(&predict(&snapshot, &settings, &[], &*quota_usage));
+            let work = move || waiting_pods(&predict(&snapshot, &settings, &[]));
             spawn_blocking(work).await.map_err(|error| controller::Error::Task(error.to_string()))
         })
     }

@@ -4,7 +4,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use controller::QuotaUsage;
 use failover::node_faults::NewPods;
 
 use crate::placement::PlacementSimulator;
@@ -43,12 +42,7 @@ impl<'a> PodIndex<'a> {
 }
 
 /// Predicts the loss of each node in the snapshot's focus.
-pub fn predict(
-    snapshot: &ClusterSnapshot,
-    settings: &FailoverSettings,
-    servers: &[StoreMember],
-    usage: &dyn QuotaUsage,
-) -> Report {
+pub fn predict(snapshot: &ClusterSnapshot, settings: &FailoverSettings, servers: &[StoreMember]) -> Report {
     let pods = PodIndex::of(snapshot);
     let mut placement = PlacementSimulator::new(snapshot);
     let serving: HashSet<&str> = pods.serving.values().flatten().map(|pod| &*pod.scheduled.metadata.uid).collect();
@@ -60,7 +54,7 @@ pub fn predict(
         let fates = if ends_majority {
             moves::without_quorum(snapshot, &mut lost, node)
         } else {
-            PodMoves::new(snapshot, settings, usage, node, &mut placement).play(&lost)
+            PodMoves::new(snapshot, settings, node, &mut placement).play(&lost)
         };
         let gone: BTreeSet<&str> = lost.iter().map(|pod| &*pod.active.scheduled.metadata.uid).collect();
         let mut by_workload: BTreeMap<Workload, Vec<PodReport>> = BTreeMap::new();

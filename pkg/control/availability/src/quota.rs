@@ -1,14 +1,13 @@
 //! Whether the ResourceQuotas of a namespace admit the replacement of a pod.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::quantity::Quantity;
-use controller::QuotaUsage;
 use k8s_openapi::api::core::v1::Pod;
+use pod_rules::Amounts;
+use pod_rules::quota::{ObjectUsage, PODS, Recount};
 use serde_json::{Value, json};
-
-type Amounts = BTreeMap<String, Quantity>;
 
 /// The state of the old pod when its replacement is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,19 +20,13 @@ pub enum OldPod {
 /// The quotas of a cluster, with what the replacements so far have added.
 pub struct SimulatedQuotas<'a> {
     all: &'a [Value],
-    usage: &'a dyn QuotaUsage,
     /// By the quota's place in `all`.
     added: HashMap<usize, Amounts>,
 }
 
 impl<'a> SimulatedQuotas<'a> {
-    pub fn new(all: &'a [Value], usage: &'a dyn QuotaUsage) -> Self {
-        Self { all, usage, added: HashMap::new() }
-    }
-
-    fn used_by(&self, quota: &Value, pod: Value) -> Amounts {
-        let used = self.usage.used(quota, &[((String::new(), "pods".to_owned()), vec![pod])].into());
-        used.into_iter().filter_map(|(name, amount)| Some((name, amount.parse().ok()?))).collect()
+    pub fn new(all: &'a [Value]) -> Self {
+        Self { all, added: HashMap::new() }
     }
 
     /// What a replacement adds to each quota of its namespace.
@@ -41,8 +34,9 @@ impl<'a> SimulatedQuotas<'a> {
         let is_near = |(_, quota): &(usize, &Value)| Some(quota.namespace()) == pod.metadata.namespace.as_deref();
         let grow = |(place, quota)| {
             let phase = if old == OldPod::Counts { "Pending" } else { "Failed" };
-            let metadata = json!({"namespace": pod.metadata.namespace});
-            (place, self.used_by(quota, json!({"metadata": metadata, "spec": pod.spec, "status": {"phase": phase}})))
+            let mut recount = Recount::new(quota, 0);
+            recount.add(&ObjectUsage::of(PODS, &json!({"spec": pod.spec, "status": {"phase": phase}})), 1);
+            (place, recount.used())
         };
         self.all.iter().enumerate().filter(is_near).map(grow).collect()
     }

@@ -3,27 +3,11 @@
 mod cases;
 mod volumes;
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use crate::report::{Report, WorkloadVerdict};
 use crate::settings::{FailoverSettings, StoreMember};
 use crate::snapshot::{ClusterSnapshot, NodeFocus};
-
-/// Admission's own count.
-struct Usage;
-
-impl controller::QuotaUsage for Usage {
-    fn resources(&self, hard: &[&str]) -> Vec<(String, String)> {
-        admission::quota::watched_resources(hard.iter().copied())
-    }
-
-    fn used(&self, quota: &Value, objects: &BTreeMap<(String, String), Vec<Value>>) -> BTreeMap<String, String> {
-        let used = admission::quota::recount(quota, objects, 0);
-        used.into_iter().map(|(name, amount)| (name, amount.to_string())).collect()
-    }
-}
 
 struct Cluster {
     objects: Vec<(&'static str, Value)>,
@@ -138,7 +122,7 @@ impl Cluster {
         for (resource, object) in &self.objects {
             snapshot.add(resource, object).unwrap_or_else(|error| panic!("{object}: {error}"));
         }
-        crate::predict(&snapshot, &self.settings, &self.servers, &Usage)
+        crate::predict(&snapshot, &self.settings, &self.servers)
     }
 
     fn report(&self) -> Report {

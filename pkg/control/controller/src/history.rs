@@ -15,6 +15,7 @@ use kube::api::PostParams;
 use serde_json::{Value, json};
 
 use crate::owner::{self, Namespaced};
+use crate::packed::Packed;
 use crate::skeleton::{Error, delete_uid, ignore_not_found, is_already_exists};
 use crate::template;
 
@@ -61,9 +62,10 @@ pub struct SortedRevisions {
 
 impl<K: Namespaced> RevisionHistory<'_, K> {
     /// Adopts orphaned revisions, finds or creates the one of the current template, and makes it the newest.
-    pub async fn sync(&self, store: &Store<ControllerRevision>) -> Result<SortedRevisions, Error> {
+    pub async fn sync(&self, store: &Store<Packed<ControllerRevision>>) -> Result<SortedRevisions, Error> {
         let candidates = store.list_namespace(self.owner.namespace());
-        let mut old = owner::claim_dependents(self.client, self.owner, self.selector, &candidates).await?;
+        let owned = owner::claim_dependents(self.client, self.owner, self.selector, &candidates).await?;
+        let mut old = owned.iter().map(|revision| revision.whole()).collect::<Result<Vec<_>, _>>()?;
         old.sort_by_key(|revision| (number(revision), revision.metadata.name.clone()));
 
         let wanted = data(self.template);
@@ -79,8 +81,9 @@ impl<K: Namespaced> RevisionHistory<'_, K> {
         let api: Api<ControllerRevision> = Api::namespaced(self.client.clone(), self.owner.namespace());
         let Some(mut current) = found.map(Arc::unwrap_or_clone) else {
             let reference = template::controller_ref(self.owner);
-            let mut living = candidates.iter().filter(|revision| revision.metadata.deletion_timestamp.is_none());
-            if living.any(|revision| owner::is_of_predecessor(&revision.metadata, &reference) && is_equal(revision)) {
+            let living = candidates.iter().filter(|revision| revision.metadata.deletion_timestamp.is_none());
+            let mut inherited = living.filter(|revision| owner::is_of_predecessor(&revision.metadata, &reference));
+            if inherited.any(|revision| revision.whole().is_ok_and(|revision| is_equal(&revision))) {
                 return Err(Error::Wait("the revision still belongs to an earlier object of this name"));
             }
             return Ok(SortedRevisions { current: self.create(&api, wanted, next).await?, old });

@@ -31,6 +31,7 @@ mod migration;
 mod namespace;
 mod node;
 mod owner;
+mod packed;
 mod permit;
 mod pod;
 mod pod_deletion;
@@ -41,6 +42,7 @@ mod quota;
 mod replicaset;
 mod root_ca;
 mod scaled;
+mod selecting;
 mod service_account;
 mod service_account_token;
 mod service_cidr;
@@ -73,7 +75,6 @@ pub use certificates::identity::{has_key as has_node_key, secret_name as node_id
 pub use certificates::sign::CsrSigners;
 pub use load_balancer::{BEHIND_NAT, HostPort, LoadBalancerSettings};
 pub use node::lost as lost_nodes;
-pub use quota::QuotaUsage;
 pub use replicaset::SparePods;
 pub use service_account_token::{SecretToken, TokenSigner};
 pub use skeleton::{ClientFor, Error};
@@ -109,8 +110,6 @@ pub struct Config {
     pub spare_pods: Option<SparePods>,
     /// The number of finished pods that are kept.
     pub ended_pods_max: usize,
-    /// How objects count against quotas; if missing, only admission updates the status of quotas.
-    pub quota_usage: Option<Arc<dyn QuotaUsage>>,
     /// Says why pods wait on a lost node; if missing, they get no Event about it.
     pub forecast: Option<Arc<dyn lost_nodes::LostNodeForecast>>,
     /// Signs certificates; if missing, requests wait for another signer.
@@ -308,6 +307,7 @@ fn all(config: &Config) -> Vec<ControllerDescriptor> {
         ControllerDescriptor::new("node-controller", node::suspicion::NAME, node::suspicion::run),
         ControllerDescriptor::new("node-controller", permit::fencing::NAME, permit::fencing::run),
         ControllerDescriptor::new(permit::annotator::NAME, permit::annotator::NAME, permit::annotator::run),
+        ControllerDescriptor::new("resourcequota-controller", "resourcequota-controller", quota::run),
     ];
     all.extend(deletions());
     if let Some(signers) = config.signers.clone() {
@@ -338,10 +338,6 @@ fn all(config: &Config) -> Vec<ControllerDescriptor> {
     if let Some(settings) = config.volume_copies.clone() {
         let run = move |context| volume::copies::run(context, settings.clone());
         all.push(ControllerDescriptor::new(volume::copies::NAME, volume::copies::NAME, run));
-    }
-    if let Some(usage) = config.quota_usage.clone() {
-        let run = move |context| quota::run(context, usage.clone());
-        all.push(ControllerDescriptor::new("resourcequota-controller", "resourcequota-controller", run));
     }
     if let Some(forecast) = config.forecast.clone() {
         // A forecast lists many kinds, which only the client of the whole process may do.

@@ -31,8 +31,6 @@ pub struct SlimPod {
     pub created: Option<Timestamp>,
     /// When the deletion was requested. The `deletionTimestamp` is later by the grace period.
     pub deleted: Option<Timestamp>,
-    /// The spec has changed since the creation, for example by a resize.
-    pub has_edited_spec: bool,
     pub node_name: CompactString,
     /// The node that a DaemonSet's pod is intended for, according to its node affinity.
     pub target_node: CompactString,

@@ -1,31 +1,38 @@
 //! Updates the status of ResourceQuotas: admission charges new objects, and this controller subtracts what was deleted
 //! or has ended. Follows `k8s.io/kubernetes/pkg/controller/resourcequota`.
 //!
-//! The API server determines how much an object uses. Its rules are passed in as [`QuotaUsage`], so that both count
-//! alike.
-//!
 //! An object and its charge are written in one transaction. So a count includes everything charged before the version
 //! of the quota that it started from, and its write fails if anything was charged since. Other edits of a status, and
 //! objects stored before their server knew the quota, are corrected by a recount some time after every change
 //! ([`RECOUNT`]).
+//!
+//! A count reads no objects. The server gives their number, and [`measured`] has what each pod, Service and claim uses.
+//! That cache is trusted while its number is the server's. If it is late all the same, its next change brings a recount.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+mod measured;
+
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ListWatchSource, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use apimachinery::meta::ObjectExt as _;
+use client::{Detail, ListWatchSource, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use compact_str::CompactString;
 use component_base::task::spawn_in;
 use component_helpers::meta::PartialObjectMetadata;
-use http::Request;
+use futures::TryStreamExt as _;
+use futures::stream::{BoxStream, StreamExt as _, unfold};
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::api::ListParams;
 use parking_lot::Mutex;
-use serde::Deserialize;
+use pod_rules::Amounts;
+use pod_rules::quota::{self, DEVICE_CLASSES, Kind, ObjectUsage, PODS, RESOURCE_CLAIMS, Recount};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
+use self::measured::UsageCache;
 use crate::discovery::{DiscoveredResource, ServedResources};
-use crate::pod::SlimPod;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_not_found};
 use crate::status::write_status;
 
@@ -33,37 +40,27 @@ const NAME: &str = "resourcequota_primary";
 const WORKERS: usize = 5;
 /// Delay between a change of a status and its recount, and thus the minimum interval between recounts.
 const RECOUNT: Duration = Duration::from_secs(30);
-/// The changes of edited pods within this time share a recount.
-const AFTER_POD_EDIT: Duration = Duration::from_secs(2);
+const LATE_CACHE: Error = Error::Wait("the cache has to catch up");
 
-/// How objects count against quotas.
-pub trait QuotaUsage: Send + Sync {
-    /// The resources (group, plural) whose objects these limits count.
-    fn resources(&self, hard: &[&str]) -> Vec<(String, String)>;
-    /// How much of the quota's limits the objects of these resources use; objects outside its scope use nothing.
-    fn used(&self, quota: &Value, objects: &BTreeMap<(String, String), Vec<Value>>) -> BTreeMap<String, String>;
+/// A resource that is watched because some quota counts it.
+struct Watched {
+    cache: Option<Arc<dyn UsageCache>>,
+    _task: JoinSet<()>,
 }
 
-/// Resources that are watched for deletions because some quota counts them, each with its task.
-type Watched = HashMap<DiscoveredResource, JoinSet<()>>;
-
 struct ResourceQuotaController {
-    usage: Arc<dyn QuotaUsage>,
     queue: WorkQueue<ObjectKey>,
     quotas: Store<ResourceQuota>,
     served: Mutex<Vec<DiscoveredResource>>,
-    watched: Mutex<Watched>,
+    watched: Mutex<HashMap<DiscoveredResource, Watched>>,
     context: ControllerContext,
 }
 
-pub async fn run(context: ControllerContext, usage: Arc<dyn QuotaUsage>) -> Result<(), Error> {
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let quotas = context.informers.get::<ResourceQuota>(WatchScope::all());
-    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     quotas.synced().await;
-    pods.synced().await;
     let mut served = ServedResources::new(&context).await?;
     let controller = Arc::new(ResourceQuotaController {
-        usage,
         queue: WorkQueue::new(NAME),
         quotas: quotas.store(),
         served: Mutex::new(served.now().resources.clone()),
@@ -83,17 +80,6 @@ pub async fn run(context: ControllerContext, usage: Arc<dyn QuotaUsage>) -> Resu
             }
         }
     });
-    tasks.feed_with(&pods, &controller, |controller, change| {
-        let counted = |pod: &Option<Arc<SlimPod>>| pod.as_ref().is_some_and(|pod| !pod.is_finished());
-        if counted(&change.old) && !counted(&change.new) {
-            controller.enqueue_namespace(&change.key.namespace);
-        } else if change.new.as_ref().is_some_and(|pod| pod.has_edited_spec && pod.is_active()) {
-            // The pod may have left a scope, or its node may have carried out a resize.
-            for quota in controller.quotas.list_namespace(&change.key.namespace) {
-                controller.queue.add_after(ObjectKey::of(&*quota), AFTER_POD_EDIT);
-            }
-        }
-    });
     tasks.spawn({
         let controller = controller.clone();
         async move {
@@ -105,12 +91,6 @@ pub async fn run(context: ControllerContext, usage: Arc<dyn QuotaUsage>) -> Resu
     });
     tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
-}
-
-/// Whether the usage of existing objects can change. Other resources are watched only for deletions, because a charge
-/// itself changes a quota.
-fn uses_may_change(group: &str, plural: &str) -> bool {
-    group.is_empty() && matches!(plural, "services" | "persistentvolumeclaims")
 }
 
 impl ResourceQuotaController {
@@ -131,47 +111,93 @@ impl ResourceQuotaController {
         if quota.metadata.deletion_timestamp.is_some() {
             return Ok(None);
         }
-        let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
-        let mut used: BTreeMap<String, Quantity> =
-            hard.keys().map(|name| (name.clone(), Quantity("0".into()))).collect();
-        // The rules read the limits from the status, as in admission.
-        let mut tree = serde_json::to_value(&*quota)?;
-        tree["status"]["hard"] = serde_json::to_value(&hard)?;
-        let mut listed = BTreeMap::new();
-        for (group, plural) in self.counted_resources(&quota) {
-            let Some(resource) = self.resource(&group, &plural) else { continue };
-            self.watch(&resource);
-            let objects = match self.list(&resource.path(&key.namespace)).await {
-                // The kind was removed a moment ago.
-                Err(Error::Client(error)) if is_not_found(&error) => continue,
-                objects => objects?,
-            };
-            listed.insert((group, plural), objects);
-        }
-        used.extend(self.usage.used(&tree, &listed).into_iter().map(|(name, amount)| (name, Quantity(amount))));
-        let status = ResourceQuotaStatus { hard: Some(hard), used: Some(used) };
+        let now = self.context.now().as_second();
+        let (used, next_end) = self.count(&quota, now).await?;
+        let status = ResourceQuotaStatus {
+            hard: Some(quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default()),
+            used: Some(used.into_iter().map(|(name, amount)| (name, Quantity(amount.to_string()))).collect()),
+        };
         if !write_status(&self.context.client, &*quota, status).await? {
             self.confirm_version(&key, quota.metadata.resource_version.as_deref().unwrap_or("")).await?;
         }
-        Ok(None)
+        Ok(next_end.map(|at| Duration::from_secs(at.abs_diff(now) + 1)))
+    }
+
+    /// Returns the usage, and the next end of a pod's grace period, which changes it without an event.
+    async fn count(self: &Arc<Self>, quota: &ResourceQuota, now: i64) -> Result<(Amounts, Option<i64>), Error> {
+        let namespace = quota.metadata.namespace.as_deref().unwrap_or_default();
+        let mut recount = Recount::new(&serde_json::to_value(quota)?, now);
+        let mut ends = Vec::new();
+        for (group, plural) in recount.resources() {
+            let kind = (group.as_str(), plural.as_str());
+            let Some(resource) = self.resource(kind).filter(|resource| resource.namespaced) else { continue };
+            let Some(cache) = self.watch(&resource) else {
+                recount.add_number(kind, self.number(&resource, namespace).await?);
+                continue;
+            };
+
+            cache.synced().await;
+            let number = self.number(&resource, namespace).await?;
+            let usages = cache.in_namespace(namespace);
+            if usages.len() != number {
+                return Err(LATE_CACHE);
+            }
+            for (usage, times) in measured::distinct(&usages) {
+                recount.add(usage, times);
+                ends.extend(usage.ends_at.filter(|at| *at >= now));
+            }
+            if kind == RESOURCE_CLAIMS && recount.counts_extended() && !usages.is_empty() {
+                recount.add_amounts(&self.extended_usage(namespace, &usages, now).await?, 1);
+            }
+        }
+        Ok((recount.used(), ends.into_iter().min()))
+    }
+
+    async fn extended_usage(
+        self: &Arc<Self>,
+        namespace: &str,
+        claims: &[Arc<ObjectUsage>],
+        now: i64,
+    ) -> Result<Amounts, Error> {
+        let mut classes = Vec::new();
+        if let Some(resource) = self.resource(DEVICE_CLASSES) {
+            self.watch(&resource);
+            classes = self.list(&resource.path(""), ListParams::default()).await?;
+        }
+        let pods = self.resource(PODS).and_then(|resource| self.watch(&resource));
+        let find_pod = |name: &str, uid: &str| pods.as_ref()?.find(namespace, name, uid);
+        Ok(quota::extended_usage(claims.iter().map(Arc::as_ref), &classes, find_pod, now))
+    }
+
+    /// The number of objects in a namespace, from the first page of their list. An aggregated API may need all pages.
+    async fn number(&self, resource: &DiscoveredResource, namespace: &str) -> Result<usize, Error> {
+        let parameters = ListParams::default().limit(1);
+        let mut pages = client::pages(&self.context.client, &resource.path(namespace), parameters, Detail::Metadata);
+        let mut number = 0;
+        loop {
+            let page = match pages.try_next().await {
+                Ok(Some(page)) => page,
+                // The kind may have been removed a moment ago.
+                Err(error) if !is_not_found(&error) => return Err(error.into()),
+                Ok(None) | Err(_) => return Ok(number),
+            };
+            number += page.array_at("items").len();
+            if let Some(remaining) = page.i64_at("metadata/remainingItemCount") {
+                return Ok(number + usize::try_from(remaining).unwrap_or(0));
+            }
+        }
     }
 
     /// A count may equal the status of an outdated quota, and then no write fails. The controller may list, but not get.
     async fn confirm_version(&self, key: &ObjectKey, version: &str) -> Result<(), Error> {
-        let ObjectKey { namespace, name } = key;
-        let path = format!("/api/v1/namespaces/{namespace}/resourcequotas?fieldSelector=metadata.name%3D{name}");
-        let live = self.list(&path).await?;
-        if live.iter().any(|quota| quota["metadata"]["resourceVersion"] != version) {
-            return Err(Error::Wait("the cache has to catch up"));
-        }
-        Ok(())
+        let path = format!("/api/v1/namespaces/{}/resourcequotas", key.namespace);
+        let live = self.list(&path, ListParams::default().fields(&format!("metadata.name={}", key.name))).await?;
+        if live.iter().any(|quota| quota.meta_str("resourceVersion") != version) { Err(LATE_CACHE) } else { Ok(()) }
     }
 
-    /// The resource as it is served. Quotas count only namespaced objects, but DeviceClasses say how claims count.
-    fn resource(&self, group: &str, plural: &str) -> Option<DiscoveredResource> {
-        let served = self.served.lock();
-        let is_classes = (group, plural) == ("resource.k8s.io", "deviceclasses");
-        served.iter().find(|r| r.group == group && r.plural == plural && (r.namespaced || is_classes)).cloned()
+    /// The resource as it is served.
+    fn resource(&self, (group, plural): Kind<'_>) -> Option<DiscoveredResource> {
+        self.served.lock().iter().find(|resource| resource.group == group && resource.plural == plural).cloned()
     }
 
     /// Reacts to a change of the served kinds: some may have to be counted now, and others no longer.
@@ -188,62 +214,64 @@ impl ResourceQuotaController {
     /// Enqueues the quotas that count any of these resources (group, plural).
     fn enqueue_counting(&self, resources: &HashSet<(String, String)>) {
         for quota in self.quotas.list() {
-            if self.counted_resources(&quota).iter().any(|resource| resources.contains(resource)) {
+            let hard = quota.spec.iter().flat_map(|spec| spec.hard.iter().flatten());
+            let counted = quota::counted_resources(hard.map(|(name, _)| name.as_str()));
+            if counted.iter().any(|resource| resources.contains(resource)) {
                 self.queue.add(ObjectKey::of(&*quota));
             }
         }
     }
 
-    fn counted_resources(&self, quota: &ResourceQuota) -> Vec<(String, String)> {
-        let hard = quota.spec.iter().flat_map(|spec| spec.hard.iter().flatten());
-        self.usage.resources(&hard.map(|(name, _)| name.as_str()).collect::<Vec<_>>())
-    }
-
-    /// Starts watching a resource, so that deleted objects are subtracted.
-    fn watch(self: &Arc<Self>, resource: &DiscoveredResource) {
-        let pods = resource.group.is_empty() && resource.plural == "pods";
+    /// Starts watching a resource, so that deleted objects are subtracted. Returns its cache if it is measured.
+    fn watch(self: &Arc<Self>, resource: &DiscoveredResource) -> Option<Arc<dyn UsageCache>> {
         let mut watched = self.watched.lock();
-        // A resource that is no longer served would otherwise be watched until the next change.
-        let is_served = || self.served.lock().contains(resource);
-        if pods || !resource.can("watch") || watched.contains_key(resource) || !is_served() {
-            return;
+        if let Some(known) = watched.get(resource) {
+            return known.cache.clone();
         }
-        let source = ListWatchSource::at(&resource.group, &resource.version, &resource.plural, None).metadata_only();
-        let informer = self.context.informers.get_at::<PartialObjectMetadata>(source);
-        let changes_count = uses_may_change(&resource.group, &resource.plural);
-        let counted = HashSet::from([(resource.group.clone(), resource.plural.clone())]);
+        // A resource that is no longer served would otherwise be watched until the next change.
+        if !resource.can("watch") || !self.served.lock().contains(resource) {
+            return None;
+        }
+
+        let DiscoveredResource { group, version, plural, .. } = resource;
+        let source = ListWatchSource::at(group, version, plural, None);
+        let cache = measured::cache_of(&self.context.informers, (group, plural), source.clone());
         // A weak reference, because the controller owns the task.
         let controller = Arc::downgrade(self);
         let mut task = JoinSet::new();
+        let mut changes = cache.as_ref().map_or_else(|| self.deletions(source), |cache| cache.changes());
         spawn_in(&mut task, async move {
-            informer.synced().await;
-            let mut changes = informer.subscribe();
-            // Earlier counts may include objects that were deleted before the watch began.
-            if let Some(controller) = controller.upgrade() {
-                controller.enqueue_counting(&counted);
-            }
-            while let Some(change) = changes.next().await {
-                let Some(controller) = controller.upgrade() else { return };
-                if change.key.namespace.is_empty() {
-                    controller.enqueue_all();
-                } else if change.new.is_none() || (changes_count && change.old.is_some()) {
-                    controller.enqueue_namespace(&change.key.namespace);
-                }
+            while let Some(namespace) = changes.next().await
+                && let Some(controller) = controller.upgrade()
+            {
+                if namespace.is_empty() { controller.enqueue_all() } else { controller.enqueue_namespace(&namespace) }
             }
         });
-        watched.insert(resource.clone(), task);
+        watched.insert(resource.clone(), Watched { cache: cache.clone(), _task: task });
+        cache
     }
 
-    async fn list(&self, path: &str) -> Result<Vec<Value>, Error> {
-        #[derive(Deserialize)]
-        struct ListResponse {
-            #[serde(default)]
-            items: Option<Vec<Value>>,
-        }
-        let request = Request::get(path).header("accept", "application/json").body(Vec::new());
-        let list: ListResponse =
-            client::request(&self.context.client, request.map_err(kube::Error::HttpError)?).await?;
-        Ok(list.items.unwrap_or_default())
+    /// The namespace of each deleted object. The empty one stands for all: for any change of a DeviceClass, and first for
+    /// the objects that were counted, but deleted before the watch began.
+    fn deletions(&self, source: ListWatchSource) -> BoxStream<'static, CompactString> {
+        let informer = self.context.informers.get_at::<PartialObjectMetadata>(source.metadata_only());
+        let next = async |mut changes: client::Subscription<PartialObjectMetadata>| loop {
+            let change = changes.next().await?;
+            if change.new.is_none() || change.key.namespace.is_empty() {
+                return Some((change.key.namespace, changes));
+            }
+        };
+        let later = unfold(informer.subscribe(), next);
+        let first = async move {
+            informer.synced().await;
+            CompactString::default()
+        };
+        futures::stream::once(first).chain(later).boxed()
+    }
+
+    async fn list(&self, path: &str, parameters: ListParams) -> Result<Vec<Value>, Error> {
+        let pages = client::pages(&self.context.client, path, parameters, Detail::Whole);
+        Ok(pages.map_ok(|page| page.array_at("items").to_vec()).try_concat().await?)
     }
 }
 

@@ -11,13 +11,14 @@ use k8s_openapi::api::batch::v1::Job;
 use kube::api::PropagationPolicy;
 
 use crate::grace;
+use crate::packed::Packed;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found};
 
 const NAME: &str = "ttl_jobs_to_delete";
 const WORKERS: usize = 5;
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
-    let jobs = context.informers.get::<Job>(WatchScope::all());
+    let jobs = context.informers.get::<Packed<Job>>(WatchScope::all());
     jobs.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let mut tasks = ControllerTasks::new();
@@ -36,7 +37,7 @@ fn expiry(job: &Job, now: Timestamp) -> Option<Timestamp> {
     credible(ended.last_transition_time.as_ref()?.0, now).checked_add(SignedDuration::from_secs(seconds.into())).ok()
 }
 
-async fn sync(context: &ControllerContext, jobs: &Store<Job>, key: ObjectKey) -> SyncResult {
+async fn sync(context: &ControllerContext, jobs: &Store<Packed<Job>>, key: ObjectKey) -> SyncResult {
     let Some(job) = jobs.get_key(&key).filter(|job| job.metadata.deletion_timestamp.is_none()) else { return Ok(None) };
     let Some(expiry) = expiry(&job, context.now()) else { return Ok(None) };
     // A short job would be gone before its creator has begun to wait for it.

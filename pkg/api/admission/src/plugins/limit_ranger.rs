@@ -10,8 +10,9 @@ use pod_rules::{PodResources, Requirement};
 use serde_json::Value;
 
 use super::map_mut;
-use crate::resources::{Amounts, amounts};
 use crate::{Attributes, ObjectReader, Operation, Plugin};
+use pod_rules::Amounts;
+use pod_rules::amounts::amounts;
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 

@@ -9,8 +9,8 @@ use apimachinery::{ApiResult, GroupResource};
 use pod_rules::{PodResources, Requirement};
 use serde_json::Value;
 
-use crate::resources::amounts;
 use crate::{Attributes, ObjectReader, Plugin};
+use pod_rules::amounts::amounts;
 
 pub struct PodResizeValidator(pub Arc<dyn ObjectReader>);
 pub struct NodeDeclaredFeatureValidator(pub Arc<dyn ObjectReader>);

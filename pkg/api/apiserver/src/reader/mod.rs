@@ -131,11 +131,17 @@ impl admission::ObjectReader for AdmissionReader {
     fn list(&self, resource: &GroupResource, namespace: &str) -> Vec<Arc<Value>> {
         match self.cache.of(resource) {
             Some(kind) => kind.list(&self.registry, namespace),
-            None => {
-                let stored = self.registry.read_all(&resource.group, &resource.resource, namespace);
-                stored.iter().map(|one| Arc::new(one.decode())).collect()
-            }
+            None => self.scan(resource, namespace).collect(),
         }
+    }
+
+    fn scan(&self, resource: &GroupResource, namespace: &str) -> Box<dyn Iterator<Item = Arc<Value>>> {
+        let stored = self.registry.read_all(&resource.group, &resource.resource, namespace);
+        Box::new(stored.into_iter().map(|one| Arc::new(one.decode())))
+    }
+
+    fn count(&self, resource: &GroupResource, namespace: &str) -> usize {
+        self.registry.count_in(&resource.group, &resource.resource, namespace)
     }
 
     fn resource_of_kind(&self, group: &str, kind: &str) -> Option<admission::ResourceOfKind> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controller::{QuotaUsage, lost_nodes};
+use controller::lost_nodes;
 use failover::permit;
 use failover::spare::{self, SpareRefusal};
 use failover::storage::StorageScope;
@@ -81,12 +81,11 @@ impl<'a, 'b> PodMoves<'a, 'b> {
     pub fn new(
         snapshot: &'a ClusterSnapshot,
         settings: &'a FailoverSettings,
-        usage: &'a dyn QuotaUsage,
         node: &'a str,
         placement: &'a mut PlacementSimulator<'b>,
     ) -> Self {
         let detection = LossDetection::of(node, snapshot, settings);
-        Self { snapshot, settings, node, placement, quotas: SimulatedQuotas::new(&snapshot.quotas, usage), detection }
+        Self { snapshot, settings, node, placement, quotas: SimulatedQuotas::new(&snapshot.quotas), detection }
     }
 
     /// The fates are parallel to `pods`.

@@ -1,6 +1,5 @@
 //! CronJobs create a Job at each time of a schedule. Follows `k8s.io/kubernetes/pkg/controller/cronjob`.
 
-mod cached;
 mod plan;
 
 use std::sync::Arc;
@@ -15,8 +14,8 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{PostParams, PropagationPolicy};
 
-pub use self::cached::CachedCronJob;
 use crate::owner;
+use crate::packed::Packed;
 use crate::skeleton::{
     self, ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, each, enqueue, ignore_not_found,
     is_already_exists,
@@ -29,14 +28,14 @@ const WORKERS: usize = 5;
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 struct CronJobController {
-    cron_jobs: Store<CachedCronJob>,
-    jobs: Index<Job>,
+    cron_jobs: Store<Packed<CronJob>>,
+    jobs: Index<Packed<Job>>,
     context: ControllerContext,
 }
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
-    let cron_jobs = context.informers.get::<CachedCronJob>(WatchScope::all());
-    let jobs = context.informers.get::<Job>(WatchScope::all());
+    let cron_jobs = context.informers.get::<Packed<CronJob>>(WatchScope::all());
+    let jobs = context.informers.get::<Packed<Job>>(WatchScope::all());
     cron_jobs.synced().await;
     jobs.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
@@ -45,7 +44,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     tasks.feed(&cron_jobs, enqueue(&queue));
     tasks.feed(&jobs, {
         let queue = queue.clone();
-        move |change: &ObjectChange<Job>| {
+        move |change: &ObjectChange<Packed<Job>>| {
             let owner = change.latest().and_then(|job| owner::controller_of(&job.metadata).cloned());
             for cron_job in owner.map(|owner| by_uid.get(&owner.uid)).unwrap_or_default() {
                 queue.add(ObjectKey::of(&*cron_job));
@@ -76,8 +75,9 @@ fn is_scheduled(job: &Job) -> bool {
 impl CronJobController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(cron_job) = self.cron_jobs.get_key(&key) else { return Ok(None) };
-        let cron_job = Box::new(cron_job.to_whole().map_err(kube::Error::SerdeError)?);
+        let cron_job = cron_job.whole()?;
         let jobs = self.jobs.get(cron_job.metadata.uid.as_deref().unwrap_or(""));
+        let jobs = Vec::from_iter(jobs.iter().map(|job| job.outline()));
         let mut status = cron_job.status.clone().unwrap_or_default();
         self.follow(&cron_job, &jobs, &mut status).await?;
         let outcome = match cron_job.metadata.deletion_timestamp.is_some() || cron_job.spec.suspend == Some(true) {

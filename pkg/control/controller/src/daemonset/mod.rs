@@ -17,6 +17,7 @@ use crate::expectations::Expectations;
 use crate::failed_pods::{FailedPodBackoffs, PodPlace};
 use crate::history::{self, RevisionHistory};
 use crate::owner;
+use crate::packed::Packed;
 use crate::pod::SlimPod;
 use crate::skeleton::{self, ControllerContext, ControllerTasks, Error, SyncResult, each, is_not_found};
 use crate::status::{count, write_status};
@@ -30,22 +31,22 @@ const BURST: usize = 250;
 struct DaemonSetController {
     queue: WorkQueue<ObjectKey>,
     expectations: Expectations<ObjectKey>,
-    sets: Store<DaemonSet>,
+    sets: Store<Packed<DaemonSet>>,
     nodes: Store<Node>,
-    by_uid: Index<DaemonSet>,
+    by_uid: Index<Packed<DaemonSet>>,
     pods_by_owner: Index<SlimPod>,
     orphans: Index<SlimPod>,
-    revisions: Store<ControllerRevision>,
+    revisions: Store<Packed<ControllerRevision>>,
     /// Without these, a pod that fails at startup would be recreated endlessly.
     backoffs: FailedPodBackoffs,
     context: ControllerContext,
 }
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
-    let sets = context.informers.get::<DaemonSet>(WatchScope::all());
+    let sets = context.informers.get::<Packed<DaemonSet>>(WatchScope::all());
     let pods = context.informers.get::<SlimPod>(WatchScope::all());
     let nodes = context.informers.get::<Node>(WatchScope::all());
-    let revisions = context.informers.get::<ControllerRevision>(WatchScope::all());
+    let revisions = context.informers.get::<Packed<ControllerRevision>>(WatchScope::all());
     sets.synced().await;
     pods.synced().await;
     nodes.synced().await;
@@ -99,6 +100,7 @@ impl DaemonSetController {
             self.expectations.forget(&key);
             return Ok(None);
         };
+        let set = set.whole()?;
         let selector = template::selector(Some(&set.spec.selector))?;
         if selector.is_everything() {
             let text = "This daemon set is selecting all pods. A non-empty selector is required.";

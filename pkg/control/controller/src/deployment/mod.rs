@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 
 use crate::owner;
+use crate::packed::Packed;
 use crate::pod::SlimPod;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 use crate::status::write_status;
@@ -23,8 +24,8 @@ const WORKERS: usize = 5;
 const NAME: &str = "deployment";
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
-    let deployments = context.informers.get::<Deployment>(WatchScope::all());
-    let sets = context.informers.get::<ReplicaSet>(WatchScope::all());
+    let deployments = context.informers.get::<Packed<Deployment>>(WatchScope::all());
+    let sets = context.informers.get::<Packed<ReplicaSet>>(WatchScope::all());
     let pods = context.informers.get::<SlimPod>(WatchScope::all());
     deployments.synced().await;
     sets.synced().await;
@@ -48,10 +49,10 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
 
 struct DeploymentController {
     queue: WorkQueue<ObjectKey>,
-    deployments: Store<Deployment>,
-    sets: Store<ReplicaSet>,
-    by_uid: Index<Deployment>,
-    sets_by_uid: Index<ReplicaSet>,
+    deployments: Store<Packed<Deployment>>,
+    sets: Store<Packed<ReplicaSet>>,
+    by_uid: Index<Packed<Deployment>>,
+    sets_by_uid: Index<Packed<ReplicaSet>>,
     pods_by_owner: Index<SlimPod>,
     context: ControllerContext,
 }
@@ -69,7 +70,7 @@ struct DeploymentSync<'a> {
 }
 
 impl DeploymentController {
-    fn on_set(&self, change: &ObjectChange<ReplicaSet>) {
+    fn on_set(&self, change: &ObjectChange<Packed<ReplicaSet>>) {
         for key in owner::affected_by_dependent(change, &self.deployments, |deployment| &deployment.spec.selector) {
             self.queue.add(key);
         }
@@ -89,6 +90,7 @@ impl DeploymentController {
 
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(deployment) = self.deployments.get_key(&key) else { return Ok(None) };
+        let deployment = deployment.whole()?;
         let now = self.context.now();
         let mut status = deployment.status.clone().unwrap_or_default();
         let selector = template::selector(Some(&deployment.spec.selector))?;
@@ -102,7 +104,8 @@ impl DeploymentController {
         }
         let candidates = self.sets.list_namespace(&key.namespace);
         let sets = owner::claim_dependents(&self.context.client, &*deployment, &selector, &candidates).await?;
-        let (new, old) = rollout::split(&deployment, sets.into_iter().map(Arc::unwrap_or_clone).collect());
+        let sets = sets.iter().map(|set| set.whole().map(Arc::unwrap_or_clone)).collect::<Result<_, _>>()?;
+        let (new, old) = rollout::split(&deployment, sets);
         let deleting = deployment.metadata.deletion_timestamp.is_some();
         if !deleting {
             status::note_paused(&deployment, &mut status, now);

@@ -1,5 +1,7 @@
 //! The steps of a rollout: find or create the new ReplicaSet, scale it up, scale the old ones down, clean up.
 
+use std::sync::Arc;
+
 use client::{Api, Cached as _, EventType, ObjectKey};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
@@ -8,6 +10,7 @@ use kube::api::PostParams;
 
 use super::{DeploymentSync, plan, revision, status, strategy};
 use crate::owner;
+use crate::packed::Packed;
 use crate::skeleton::{Error, delete_uid, ignore_not_found, is_already_exists, is_terminating, message};
 use crate::template;
 
@@ -205,10 +208,13 @@ impl DeploymentSync<'_> {
     async fn create_new(&mut self) -> Result<(), Error> {
         let deployment = self.deployment.clone();
         let reference = template::controller_ref(&*deployment);
-        let is_inherited = |set: &ReplicaSet| {
+        let is_inherited = |set: &Packed<ReplicaSet>| {
             let may_be_orphan =
                 owner::is_of_predecessor(&set.metadata, &reference) && set.metadata.deletion_timestamp.is_none();
-            may_be_orphan && template::equal(&without_hash(set.spec.template.as_ref()), &deployment.spec.template)
+            let is_equal = |set: Arc<ReplicaSet>| {
+                template::equal(&without_hash(set.spec.template.as_ref()), &deployment.spec.template)
+            };
+            may_be_orphan && set.whole().is_ok_and(is_equal)
         };
         if self.controller.sets.list_namespace(deployment.namespace()).iter().any(|set| is_inherited(set)) {
             return Err(Error::Wait("the ReplicaSet still belongs to an earlier Deployment of this name"));

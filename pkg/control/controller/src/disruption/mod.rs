@@ -4,11 +4,12 @@ mod plan;
 mod scale;
 mod stale;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::stored_time::credible;
-use client::{Cached, EventType, Informer, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Cached, EventType, Index, Informers, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use failover::suspicion::is_silent;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
@@ -17,7 +18,9 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatu
 
 use self::scale::{ExpectedScale, ScaleFinder};
 use crate::owner;
+use crate::packed::{Packable, Packed};
 use crate::pod::SlimPod;
+use crate::selecting::BySelector;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue};
 use crate::status::write_status;
 use crate::template;
@@ -43,32 +46,25 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let mut tasks = ControllerTasks::new();
     tasks.feed(&budgets, enqueue(&queue));
-    tasks.feed(&pods, {
-        let queue = queue.clone();
-        let context = context.clone();
-        let budgets = budgets.store();
-        move |change: &ObjectChange<SlimPod>| on_pod(&queue, &context, &budgets, change)
+    let finder = Arc::new(BudgetFinder {
+        queue: queue.clone(),
+        budgets: BySelector::new(&budgets.store(), |budget| {
+            budget.spec.as_ref()?.selector.as_ref()?.match_labels.as_ref()
+        }),
+        pods_by_owner: owner::pods_by_owner(&pods.store()),
+        sets_by_owner: owner::by_owner(&informers.get(WatchScope::all()).store()),
+        context: context.clone(),
     });
+    tasks.feed_with(&pods, &finder, BudgetFinder::on_pod);
     tasks.feed(&nodes, {
         let queue = queue.clone();
         let budgets = budgets.store();
         move |change: &ObjectChange<Node>| on_node(&queue, &budgets, change)
     });
-    let resized = ScaleChangeHandler { queue: queue.clone(), budgets: budgets.store() };
-    resized.follow(&mut tasks, &informers.get::<Deployment>(WatchScope::all()), |object| object.spec.replicas).await;
-    resized.follow(&mut tasks, &informers.get::<StatefulSet>(WatchScope::all()), |object| object.spec.replicas).await;
-    resized
-        .follow(&mut tasks, &informers.get::<ReplicaSet>(WatchScope::all()), |object| {
-            // A ReplicaSet that belongs to a Deployment does not count by itself.
-            let parent = owner::controller_of(&object.metadata);
-            object.spec.replicas.filter(|_| parent.is_none_or(|parent| parent.kind != "Deployment"))
-        })
-        .await;
-    resized
-        .follow(&mut tasks, &informers.get::<ReplicationController>(WatchScope::all()), |object| {
-            object.spec.as_ref().and_then(|spec| spec.replicas)
-        })
-        .await;
+    finder.follow(&mut tasks, informers, |object: &Deployment| object.spec.replicas).await;
+    finder.follow(&mut tasks, informers, |object: &StatefulSet| object.spec.replicas).await;
+    finder.follow(&mut tasks, informers, |object: &ReplicationController| object.spec.as_ref()?.replicas).await;
+    finder.follow(&mut tasks, informers, own_size).await;
     let controller = Arc::new(DisruptionController {
         budgets: budgets.store(),
         pods: pods.store(),
@@ -88,54 +84,75 @@ fn on_node(queue: &WorkQueue<ObjectKey>, budgets: &Store<PodDisruptionBudget>, c
     }
 }
 
-/// Enqueues each budget that selects the pod.
-fn on_pod(
-    queue: &WorkQueue<ObjectKey>,
-    context: &ControllerContext,
-    budgets: &Store<PodDisruptionBudget>,
-    change: &ObjectChange<SlimPod>,
-) {
-    let mut matching = Vec::new();
-    for budget in budgets.list_namespace(&change.key.namespace) {
-        let Ok(selector) = selector(&budget) else { continue };
-        if change.old.iter().chain(&change.new).any(|pod| pod.matches(&selector)) {
-            queue.add(ObjectKey::of(&*budget));
-            matching.push(budget);
+/// A ReplicaSet that belongs to a Deployment does not count by itself.
+fn own_size(set: &ReplicaSet) -> Option<i32> {
+    let parent = owner::controller_of(&set.metadata);
+    set.spec.replicas.filter(|_| parent.is_none_or(|parent| parent.kind != "Deployment"))
+}
+
+/// Enqueues the budgets that a change of a pod or of a workload concerns.
+struct BudgetFinder {
+    queue: WorkQueue<ObjectKey>,
+    budgets: BySelector<PodDisruptionBudget>,
+    pods_by_owner: Index<SlimPod>,
+    sets_by_owner: Index<Packed<ReplicaSet>>,
+    context: ControllerContext,
+}
+
+impl BudgetFinder {
+    /// Enqueues and returns the budgets that select the pod.
+    fn enqueue(&self, pod: &SlimPod) -> Vec<Arc<PodDisruptionBudget>> {
+        let mut budgets = self.budgets.candidates(pod);
+        budgets.retain(|budget| selector(budget).is_ok_and(|selector| pod.matches(&selector)));
+        budgets.iter().for_each(|budget| self.queue.add(ObjectKey::of(&**budget)));
+        budgets
+    }
+
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
+        if let Some(old) = &change.old {
+            self.enqueue(old);
+        }
+        if let Some(pod) = &change.new
+            && let [first, _, ..] = self.enqueue(pod).as_slice()
+        {
+            let namespace = pod.namespace.as_str();
+            let name = pod.name.as_str();
+            let text = format!(
+                "Pod {namespace:?}/{name:?} matches multiple PodDisruptionBudgets.  Chose {:?} arbitrarily.",
+                first.name()
+            );
+            self.context.recorder.event(&pod.reference(), EventType::Warning, "MultiplePodDisruptionBudgets", &text);
         }
     }
-    if let ([first, _, ..], Some(pod)) = (matching.as_slice(), &change.new) {
-        let namespace = pod.namespace.as_str();
-        let name = pod.name.as_str();
-        let text = format!(
-            "Pod {namespace:?}/{name:?} matches multiple PodDisruptionBudgets.  Chose {:?} arbitrarily.",
-            first.name()
-        );
-        context.recorder.event(&pod.reference(), EventType::Warning, "MultiplePodDisruptionBudgets", &text);
-    }
-}
 
-/// Scaling a workload changes the number of pods that its budget expects.
-struct ScaleChangeHandler {
-    queue: WorkQueue<ObjectKey>,
-    budgets: Store<PodDisruptionBudget>,
-}
-
-impl ScaleChangeHandler {
-    async fn follow<T: Cached>(
-        &self,
+    /// Scaling a workload changes the number of pods that the budgets of its pods expect.
+    async fn follow<K: Packable>(
+        self: &Arc<Self>,
         tasks: &mut ControllerTasks,
-        workloads: &Informer<T>,
-        size: fn(&T) -> Option<i32>,
+        informers: &Informers,
+        size: fn(&K) -> Option<i32>,
     ) {
+        let workloads = informers.get::<Packed<K>>(WatchScope::all());
         workloads.synced().await;
-        let queue = self.queue.clone();
-        let budgets = self.budgets.clone();
-        tasks.feed(workloads, move |change: &ObjectChange<T>| {
-            let of = |object: &Option<Arc<T>>| object.as_deref().and_then(size);
-            if of(&change.old) != of(&change.new) {
-                budgets.list_namespace(&change.key.namespace).iter().for_each(|b| queue.add(ObjectKey::of(&**b)));
+        let finder = self.clone();
+        tasks.feed(&workloads, move |change: &ObjectChange<Packed<K>>| {
+            let [old, new] = [&change.old, &change.new].map(|it| it.as_ref().and_then(|workload| size(workload)));
+            if old != new {
+                let uids = change.old.iter().chain(&change.new).filter_map(|it| K::metadata(it).uid.as_deref());
+                uids.for_each(|uid| finder.on_scale(uid));
             }
         });
+    }
+
+    fn on_scale(&self, uid: &str) {
+        let sets = self.sets_by_owner.get(uid);
+        let owners = sets.iter().filter_map(|set| set.metadata.uid.as_deref()).chain([uid]);
+        let mut seen = HashSet::new();
+        for pod in owners.flat_map(|owner| self.pods_by_owner.get(owner)) {
+            if seen.insert((pod.namespace.clone(), pod.labels.clone())) {
+                self.enqueue(&pod);
+            }
+        }
     }
 }
 

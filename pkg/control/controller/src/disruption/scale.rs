@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::ReplicationController;
 
 use crate::discovery;
 use crate::owner;
+use crate::packed::Packed;
 use crate::pod::{PodOwner, SlimPod};
 use crate::skeleton::{Error, is_not_found};
 
@@ -23,10 +24,10 @@ pub(super) struct ExpectedScale {
 
 /// Looks up sizes, in caches for our own kinds and through `scale` for all others.
 pub(super) struct ScaleFinder {
-    deployments: Index<Deployment>,
-    replica_sets: Index<ReplicaSet>,
-    replication_controllers: Index<ReplicationController>,
-    stateful_sets: Index<StatefulSet>,
+    deployments: Index<Packed<Deployment>>,
+    replica_sets: Index<Packed<ReplicaSet>>,
+    replication_controllers: Index<Packed<ReplicationController>>,
+    stateful_sets: Index<Packed<StatefulSet>>,
     client: Client,
 }
 

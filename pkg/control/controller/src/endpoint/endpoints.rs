@@ -3,12 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Api, Cached as _, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use families::Family;
-use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, ObjectReference, Service};
+use k8s_openapi::api::core::v1::{
+    EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Namespace, ObjectReference, Service,
+};
 use kube::api::{ObjectMeta, PostParams};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{HEADLESS, ResolvedPort, enqueue_services, is_headless, publishes_not_ready, selector};
 use crate::pod::SlimPod;
@@ -25,6 +29,10 @@ const MANAGER: &str = "endpoint-controller";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// Maximum number of addresses in one object; it is marked if more were cut off.
 const ADDRESSES_MAX: usize = 1000;
+/// A write costs as much as the object is large. So the changes of a large Service share one: after a write, it pauses this
+/// long for each pod. Proxies and DNS do not wait for it, as they read EndpointSlices.
+const PAUSE_PER_POD: Duration = Duration::from_millis(1);
+const PODS_WITHOUT_PAUSE: usize = 50;
 
 struct EndpointsController {
     services: Store<Service>,
@@ -32,6 +40,8 @@ struct EndpointsController {
     endpoints: Store<Endpoints>,
     /// For each deleted service, the UID of its Endpoints until those are gone too.
     abandoned: Mutex<HashMap<ObjectKey, String>>,
+    namespaces: Store<Namespace>,
+    pauses: Mutex<HashMap<ObjectKey, Instant>>,
     queue: WorkQueue<ObjectKey>,
     context: ControllerContext,
 }
@@ -47,16 +57,14 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let mut tasks = ControllerTasks::new();
     // They have the name of their service.
     tasks.feed(&endpoints, enqueue(&queue));
-    tasks.feed(&pods, {
-        let services = services.store();
-        let queue = queue.clone();
-        move |change| enqueue_services(&services, &queue, change)
-    });
+    tasks.feed(&pods, enqueue_services(&services.store(), &queue));
     let controller = Arc::new(EndpointsController {
         services: services.store(),
         pods: pods.store(),
         endpoints: endpoints.store(),
         abandoned: Mutex::default(),
+        namespaces: context.informers.get(WatchScope::all()).store(),
+        pauses: Mutex::default(),
         queue: queue.clone(),
         context: context.clone(),
     });
@@ -75,7 +83,20 @@ impl EndpointsController {
         self.queue.add(change.key.clone());
     }
 
+    /// What is left of the pause after the last write. The event of that write brings the sync that forgets it.
+    fn pause(&self, key: &ObjectKey) -> Option<Duration> {
+        let mut pauses = self.pauses.lock();
+        let left = pauses.get(key)?.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            pauses.remove(key);
+        }
+        (!left.is_zero()).then_some(left)
+    }
+
     async fn sync(&self, key: ObjectKey) -> SyncResult {
+        if let Some(left) = self.pause(&key) {
+            return Ok(Some(left));
+        }
         let api: Api<Endpoints> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let existing = self.endpoints.get_key(&key);
         let Some(service) = self.services.get_key(&key) else {
@@ -91,20 +112,18 @@ impl EndpointsController {
             }
             return Ok(None);
         };
-        if selector(&service).is_none() || service.metadata.deletion_timestamp.is_some() {
+        if selector(&service).is_none() || super::is_ending(&service, &self.namespaces) {
             return Ok(None);
         }
         let pods = super::selected(&service, &self.pods);
         let (subsets, cut) = subsets(&service, &pods);
-        let mut wanted = existing.as_deref().cloned().unwrap_or_else(|| Endpoints {
-            metadata: ObjectMeta {
-                name: Some(key.name.to_string()),
-                namespace: Some(key.namespace.to_string()),
-                ..ObjectMeta::default()
-            },
-            subsets: None,
-        });
-        wanted.subsets = (!subsets.is_empty()).then_some(subsets);
+        let first = || ObjectMeta {
+            name: Some(key.name.to_string()),
+            namespace: Some(key.namespace.to_string()),
+            ..ObjectMeta::default()
+        };
+        let metadata = existing.as_ref().map_or_else(first, |existing| existing.metadata.clone());
+        let mut wanted = Endpoints { metadata, subsets: (!subsets.is_empty()).then_some(subsets) };
         wanted.metadata.labels = Some(labels(&service));
         let annotations = wanted.metadata.annotations.get_or_insert_default();
         if cut {
@@ -112,15 +131,24 @@ impl EndpointsController {
         } else {
             annotations.remove(OVER_CAPACITY);
         }
+        if existing
+            .as_ref()
+            .is_some_and(|it| it.subsets == wanted.subsets && template::equal(&it.metadata, &wanted.metadata))
+        {
+            return Ok(None);
+        }
         let outcome = match existing {
-            Some(existing) if template::equal(&*existing, &wanted) => return Ok(None),
-            Some(_) => api.replace(&key.name, &PostParams::default(), &wanted).await,
-            None => api.create(&PostParams::default(), &wanted).await,
+            Some(_) => api.replace(&key.name, &PostParams::default(), &wanted).unread().await,
+            None => api.create(&PostParams::default(), &wanted).unread().await,
         };
+        if outcome.is_ok() && pods.len() > PODS_WITHOUT_PAUSE {
+            let pause = PAUSE_PER_POD * u32::try_from(pods.len().min(ADDRESSES_MAX)).unwrap_or(u32::MAX);
+            self.pauses.lock().insert(key, Instant::now() + pause);
+        }
         match outcome {
             Err(error) if is_terminating(&error) => Ok(None),
             Err(error) if is_already_exists(&error) => Err(Error::Wait("the cache does not show the object yet")),
-            outcome => Ok(outcome.map(|_| None)?),
+            outcome => Ok(outcome.map(|()| None)?),
         }
     }
 }

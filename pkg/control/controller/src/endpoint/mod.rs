@@ -15,10 +15,11 @@ use std::sync::Arc;
 use client::{ObjectChange, ObjectKey, Store, WorkQueue};
 use failover::spare::SPARE_FOR;
 use families::Family;
-use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::api::core::v1::{Namespace, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::pod::SlimPod;
+use crate::selecting::BySelector;
 use crate::spare_pairs::SparePairs;
 
 /// Label with the name of a slice's service.
@@ -119,16 +120,27 @@ fn looks_the_same(a: &SlimPod, b: &SlimPod) -> bool {
         && (&a.hostname, &a.subdomain) == (&b.hostname, &b.subdomain)
 }
 
-/// Enqueues the services that select the pod, or did.
-fn enqueue_services(services: &Store<Service>, queue: &WorkQueue<ObjectKey>, change: &ObjectChange<SlimPod>) {
-    if let (Some(old), Some(new)) = (&change.old, &change.new)
-        && looks_the_same(old, new)
-    {
-        return;
-    }
-    for service in services.list_namespace(&change.key.namespace) {
-        if change.old.iter().chain(&change.new).any(|pod| selects(&service, pod)) {
-            queue.add(ObjectKey::of(&*service));
+/// Whether the service or its namespace is being deleted. Each pod of that namespace would bring another write otherwise.
+fn is_ending(service: &Service, namespaces: &Store<Namespace>) -> bool {
+    let namespace = namespaces.get("", service.metadata.namespace.as_deref().unwrap_or_default());
+    service.metadata.deletion_timestamp.is_some()
+        || namespace.is_some_and(|it| it.metadata.deletion_timestamp.is_some())
+}
+
+/// Returns the handler that enqueues the services that select a pod, or did.
+fn enqueue_services(
+    services: &Store<Service>,
+    queue: &WorkQueue<ObjectKey>,
+) -> impl FnMut(&ObjectChange<SlimPod>) + use<> {
+    let (services, queue) = (BySelector::new(services, selector), queue.clone());
+    move |change| {
+        if change.old.as_ref().zip(change.new.as_ref()).is_some_and(|(old, new)| looks_the_same(old, new)) {
+            return;
+        }
+        for pod in change.old.iter().chain(&change.new) {
+            let candidates = services.candidates(pod);
+            let selecting = candidates.iter().filter(|service| selects(service, pod));
+            selecting.for_each(|service| queue.add(ObjectKey::of(&**service)));
         }
     }
 }

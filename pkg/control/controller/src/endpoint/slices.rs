@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use client::{Cached as _, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -26,6 +26,7 @@ struct EndpointSliceController {
     services: Store<Service>,
     pods: Store<SlimPod>,
     nodes: Store<Node>,
+    namespaces: Store<Namespace>,
     slices: Index<EndpointSlice>,
     context: ControllerContext,
 }
@@ -77,12 +78,13 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
         services: services.store(),
         pods: pods.store(),
         nodes: nodes.store(),
+        namespaces: context.informers.get(WatchScope::all()).store(),
         slices: by_service(&slices.store()),
         context: context.clone(),
     });
     let mut tasks = ControllerTasks::new();
     tasks.feed(&services, crate::skeleton::enqueue(&controller.queue));
-    tasks.feed_with(&pods, &controller, |c, change| enqueue_services(&c.services, &c.queue, change));
+    tasks.feed(&pods, enqueue_services(&controller.services, &controller.queue));
     tasks.feed_with(&slices, &controller, |c, change| on_slice(&c.expectations, &c.queue, MANAGER, change));
     tasks.feed_with(&nodes, &controller, |c, change| c.on_node(change));
     tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
@@ -121,7 +123,7 @@ impl EndpointSliceController {
             self.expectations.forget(&key);
             return Ok(None);
         };
-        if selector(&service).is_none() || service.metadata.deletion_timestamp.is_some() {
+        if selector(&service).is_none() || super::is_ending(&service, &self.namespaces) {
             return Ok(None);
         }
         if !self.expectations.satisfied(&key) {

@@ -21,6 +21,7 @@ use self::state::{
 };
 use crate::expectations::Expectations;
 use crate::owner;
+use crate::packed::Packed;
 use crate::pod::SlimPod;
 use crate::replicaset::slow_start;
 use crate::skeleton::{self, ControllerContext, ControllerTasks, Error, SyncResult, each, is_invalid, is_not_found};
@@ -34,7 +35,7 @@ const WORKERS: usize = 5;
 const BURST: usize = 500;
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
-    let jobs = context.informers.get::<Job>(WatchScope::all());
+    let jobs = context.informers.get::<Packed<Job>>(WatchScope::all());
     let pods = context.informers.get::<SlimPod>(WatchScope::all());
     jobs.synced().await;
     pods.synced().await;
@@ -67,14 +68,14 @@ struct JobController {
     backoffs: Mutex<HashMap<ObjectKey, (String, JobBackoff)>>,
     pods_by_owner: Index<SlimPod>,
     free_pods: Index<SlimPod>,
-    by_uid: Index<Job>,
-    jobs: Store<Job>,
+    by_uid: Index<Packed<Job>>,
+    jobs: Store<Packed<Job>>,
     pods: Store<SlimPod>,
     context: ControllerContext,
 }
 
 impl JobController {
-    fn on_job(&self, change: &ObjectChange<Job>) {
+    fn on_job(&self, change: &ObjectChange<Packed<Job>>) {
         self.queue.add(change.key.clone());
         // Pods of a deleted job are held by the finalizer until someone removes it.
         if let Some(old) = &change.old
@@ -132,6 +133,7 @@ impl JobController {
             self.backoffs.lock().remove(&key);
             return Ok(None);
         };
+        let job = job.whole()?;
         let spec = job.spec.as_ref();
         let managed_by = spec.and_then(|spec| spec.managed_by.as_deref());
         if managed_by.is_some_and(|by| by != "kubernetes.io/job-controller") {

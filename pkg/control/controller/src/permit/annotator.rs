@@ -17,8 +17,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
-use crate::cronjob::CachedCronJob;
 use crate::owner::controller_of;
+use crate::packed::Packed;
 use crate::pod::SlimPod;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, ignore_not_found};
 
@@ -45,11 +45,11 @@ struct PermitAnnotator {
     pods: Store<SlimPod>,
     nodes: Store<Node>,
     namespaces: Store<Namespace>,
-    deployments: Store<Deployment>,
-    replica_sets: Store<ReplicaSet>,
-    stateful_sets: Store<StatefulSet>,
-    jobs: Store<Job>,
-    cron_jobs: Store<CachedCronJob>,
+    deployments: Store<Packed<Deployment>>,
+    replica_sets: Store<Packed<ReplicaSet>>,
+    stateful_sets: Store<Packed<StatefulSet>>,
+    jobs: Store<Packed<Job>>,
+    cron_jobs: Store<Packed<CronJob>>,
     context: ControllerContext,
 }
 

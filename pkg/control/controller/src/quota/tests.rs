@@ -1,29 +1,13 @@
-//! Counts objects of kinds that come and go, with rules that know only `count/`.
+//! Counts objects of kinds that come and go.
 
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::*;
-use crate::fake::{DEFINITIONS, Fake};
+use crate::fake::{DEFINITIONS, Fake, PausedClock};
 
 const QUOTAS: &str = "/api/v1/resourcequotas";
 const THINGS: &str = "/apis/example.com/v1/things";
-
-struct Count;
-
-impl QuotaUsage for Count {
-    fn resources(&self, hard: &[&str]) -> Vec<(String, String)> {
-        let split =
-            |name: &&str| name.strip_prefix("count/")?.split_once('.').map(|(a, b)| (b.to_owned(), a.to_owned()));
-        hard.iter().filter_map(split).collect()
-    }
-
-    fn used(&self, _: &Value, objects: &BTreeMap<(String, String), Vec<Value>>) -> BTreeMap<String, String> {
-        let counts =
-            objects.iter().map(|((group, resource), all)| (format!("count/{resource}.{group}"), all.len().to_string()));
-        counts.collect()
-    }
-}
 
 async fn until_used(fake: &Fake, wanted: &str) {
     let used = |fake: &Fake| {
@@ -38,9 +22,9 @@ fn start(fake: &Fake, status: &Value) {
     fake.serve("", "v1", "resourcequotas", "ResourceQuota");
     let spec = json!({ "hard": { "count/things.example.com": "5" } });
     fake.put(QUOTAS, json!({ "metadata": { "name": "q", "namespace": "ns" }, "spec": spec, "status": status }));
-    let context = fake.context();
+    let context = fake.context_with(&PausedClock::at("2027-01-01T00:00:00Z"));
     context.shutdown.clone().spawn(async move {
-        let outcome = run(context, Arc::new(Count)).await;
+        let outcome = run(context).await;
         assert!(outcome.is_ok(), "the controller ended: {outcome:?}");
     });
 }
@@ -118,28 +102,34 @@ async fn objects_of_a_kind_count_while_it_is_served() {
     assert!(asked.is_empty(), "{asked:?}");
 }
 
-#[test]
-fn a_charge_is_no_reason_to_count_again() {
-    for (group, plural, expected) in [
-        ("", "services", true),
-        ("", "persistentvolumeclaims", true),
-        ("", "resourcequotas", false),
-        ("", "configmaps", false),
-        ("example.com", "services", false),
-    ] {
-        assert_eq!(uses_may_change(group, plural), expected, "{group}/{plural}");
-    }
-}
-
 #[tokio::test(start_paused = true)]
-async fn an_edited_pod_is_a_reason_to_count_again() {
+async fn pods_are_counted_from_the_cache_when_they_change_or_their_grace_period_ends() {
+    const PODS: &str = "/api/v1/pods";
     let fake = Fake::new();
-    fake.serve("example.com", "v1", "things", "Thing");
+    let pod = |name: &str, cpu: &str| {
+        let containers = json!([{ "resources": { "requests": { "cpu": cpu } } }]);
+        json!({ "metadata": { "name": name, "namespace": "ns" }, "spec": { "containers": containers } })
+    };
+    let until_cpu = async |wanted: &str| {
+        let has_it = |fake: &Fake| (fake.get(QUOTAS, "ns/cpu")?["status"]["used"]["cpu"] == wanted).then_some(());
+        tokio::time::timeout(RECOUNT / 2, fake.until(has_it)).await.expect(wanted);
+    };
+    ["a", "b", "c"].into_iter().for_each(|name| fake.put(PODS, pod(name, "1")));
+    fake.put(QUOTAS, json!({ "metadata": { "name": "cpu", "namespace": "ns" }, "spec": { "hard": { "cpu": "9" } } }));
     start(&fake, &Value::Null);
-    sleep(RECOUNT * 4).await;
+    until_cpu("3").await;
 
-    // Only a recount finds an object that admission has not charged.
-    fake.put(THINGS, json!({ "metadata": { "name": "a", "namespace": "ns" } }));
-    fake.put("/api/v1/pods", json!({ "metadata": { "name": "resized", "namespace": "ns", "generation": 2 } }));
-    until_used(&fake, "1").await;
+    sleep(RECOUNT * 4).await;
+    fake.put(PODS, pod("a", "500m"));
+    until_cpu("2500m").await;
+    fake.remove(PODS, "ns/b");
+    until_cpu("1500m").await;
+
+    sleep(RECOUNT * 4).await;
+    let mut stuck = pod("c", "1");
+    stuck["metadata"]["deletionTimestamp"] = "2027-01-01T00:04:05Z".into();
+    fake.put(PODS, stuck);
+    sleep(Duration::from_secs(1)).await;
+    until_cpu("1500m").await;
+    until_cpu("500m").await;
 }

@@ -7,10 +7,11 @@ use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStat
 use k8s_openapi::api::core::v1::{
     PodTemplateSpec, ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::packed::Packable;
 use crate::skeleton::Error;
 use crate::status::nonzero;
 use crate::template;
@@ -40,8 +41,7 @@ pub struct ReplicaCondition {
 /// A kind that maintains a number of pods.
 pub trait ReplicaKind:
     Cached
-    + k8s_openapi::Metadata<Ty = ObjectMeta>
-    + Clone
+    + Packable
     + Serialize
     + std::fmt::Debug
     + kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>

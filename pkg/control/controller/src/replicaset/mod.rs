@@ -35,6 +35,7 @@ use self::spare::plan::{SparePodPlan, StrandedPods};
 use crate::expectations::Expectations;
 use crate::failed_pods::{self, FailedPodBackoffs, PodPlace};
 use crate::owner;
+use crate::packed::Packed;
 use crate::permit;
 use crate::pod::SlimPod;
 use crate::skeleton::{self, ControllerContext, ControllerTasks, Error, SyncResult};
@@ -48,7 +49,7 @@ const BURST: usize = 500;
 const SPARE_RETRY: Duration = Duration::from_secs(10);
 
 pub async fn run<K: ReplicaKind>(context: ControllerContext, spare_pods: Option<SparePods>) -> Result<(), Error> {
-    let sets = context.informers.get::<K>(client::WatchScope::all());
+    let sets = context.informers.get::<Packed<K>>(client::WatchScope::all());
     let pods = context.informers.get::<SlimPod>(client::WatchScope::all());
     let nodes = context.informers.get::<Node>(client::WatchScope::all());
     nodes.synced().await;
@@ -89,8 +90,8 @@ struct ReplicaSetController<K: ReplicaKind> {
     expectations: Expectations<ObjectKey>,
     pods_by_owner: Index<SlimPod>,
     orphans: Index<SlimPod>,
-    by_uid: Index<K>,
-    sets: Store<K>,
+    by_uid: Index<Packed<K>>,
+    sets: Store<Packed<K>>,
     nodes: Store<Node>,
     overlap: Option<Arc<OverlapPolicy>>,
     spares: Option<Arc<SparePodPolicy>>,
@@ -100,7 +101,7 @@ struct ReplicaSetController<K: ReplicaKind> {
 }
 
 impl<K: ReplicaKind> ReplicaSetController<K> {
-    fn on_set(&self, change: &ObjectChange<K>) {
+    fn on_set(&self, change: &ObjectChange<Packed<K>>) {
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && old.metadata().uid != new.metadata().uid
         {
@@ -124,6 +125,7 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
             self.handovers.forget(&key);
             return Ok(None);
         };
+        let set = set.whole()?;
         // Checked before the pods are read, which can then only be newer.
         let settled = self.expectations.satisfied(&key);
         let (pods, refused) = self.claim(&set).await?;

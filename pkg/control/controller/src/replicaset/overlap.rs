@@ -16,15 +16,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::kind::ReplicaKind;
 use crate::owner;
+use crate::packed::Packed;
 use crate::pod::SlimPod;
 use crate::skeleton::{ControllerContext, ControllerTasks};
 
 /// The Deployments and namespaces, which decide for their ReplicaSets.
 pub(super) struct OverlapPolicy {
     queue: WorkQueue<ObjectKey>,
-    sets: Store<ReplicaSet>,
-    sets_by_owner: Index<ReplicaSet>,
-    deployments_by_uid: Index<Deployment>,
+    sets: Store<Packed<ReplicaSet>>,
+    sets_by_owner: Index<Packed<ReplicaSet>>,
+    deployments_by_uid: Index<Packed<Deployment>>,
     namespaces: Store<Namespace>,
 }
 
@@ -39,11 +40,11 @@ impl OverlapPolicy {
         queue: &WorkQueue<ObjectKey>,
         tasks: &mut ControllerTasks,
     ) -> Arc<Self> {
-        let deployments = context.informers.get::<Deployment>(WatchScope::all());
+        let deployments = context.informers.get::<Packed<Deployment>>(WatchScope::all());
         let namespaces = context.informers.get::<Namespace>(WatchScope::all());
         deployments.synced().await;
         namespaces.synced().await;
-        let sets = context.informers.get::<ReplicaSet>(WatchScope::all()).store();
+        let sets = context.informers.get::<Packed<ReplicaSet>>(WatchScope::all()).store();
         let policy = Arc::new(Self {
             queue: queue.clone(),
             sets_by_owner: owner::by_owner(&sets),
@@ -56,11 +57,11 @@ impl OverlapPolicy {
         policy
     }
 
-    fn on_deployment(&self, change: &ObjectChange<Deployment>) {
+    fn on_deployment(&self, change: &ObjectChange<Packed<Deployment>>) {
         let Some(new) = &change.new else { return };
         let is_same =
             |old: &Deployment| old.spec.strategy == new.spec.strategy && choice(&old.metadata) == choice(&new.metadata);
-        if !change.old.as_deref().is_some_and(is_same) {
+        if !change.old.as_ref().is_some_and(|old| is_same(old)) {
             self.enqueue(&self.sets_by_owner.get(new.metadata.uid.as_deref().unwrap_or_default()));
         }
     }
@@ -72,11 +73,11 @@ impl OverlapPolicy {
         }
     }
 
-    fn enqueue(&self, sets: &[Arc<ReplicaSet>]) {
+    fn enqueue(&self, sets: &[Arc<Packed<ReplicaSet>>]) {
         sets.iter().for_each(|set| self.queue.add(ObjectKey::of(&**set)));
     }
 
-    fn deciders(&self, set: &impl ReplicaKind) -> Option<(Arc<Deployment>, Arc<Namespace>)> {
+    fn deciders(&self, set: &impl ReplicaKind) -> Option<(Arc<Packed<Deployment>>, Arc<Namespace>)> {
         let owner = owner::controller_of(set.metadata())?;
         self.deployments_by_uid.get(&owner.uid).pop().zip(self.namespaces.get("", set.namespace()))
     }

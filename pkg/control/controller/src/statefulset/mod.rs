@@ -23,6 +23,7 @@ use crate::expectations::Expectations;
 use crate::failed_pods::{self, FailedPodBackoffs, PodPlace};
 use crate::history::{self, HASH_LABEL, RevisionHistory};
 use crate::owner;
+use crate::packed::Packed;
 use crate::pod::SlimPod;
 use crate::skeleton::{
     self, ControllerContext, ControllerTasks, Error, SyncResult, each, ignore_not_found, is_already_exists,
@@ -38,22 +39,22 @@ const REVISION_HASH_LABEL: &str = "controller.kubernetes.io/hash";
 struct StatefulSetController {
     queue: WorkQueue<ObjectKey>,
     expectations: Expectations<ObjectKey>,
-    sets: Store<StatefulSet>,
-    by_uid: Index<StatefulSet>,
+    sets: Store<Packed<StatefulSet>>,
+    by_uid: Index<Packed<StatefulSet>>,
     pods_by_owner: Index<SlimPod>,
     orphans: Index<SlimPod>,
     claims: Store<Claim>,
     claims_by_owner: Index<Claim>,
-    revisions: Store<ControllerRevision>,
+    revisions: Store<Packed<ControllerRevision>>,
     backoffs: FailedPodBackoffs,
     context: ControllerContext,
 }
 
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
-    let sets = context.informers.get::<StatefulSet>(WatchScope::all());
+    let sets = context.informers.get::<Packed<StatefulSet>>(WatchScope::all());
     let pods = context.informers.get::<SlimPod>(WatchScope::all());
     let claims = context.informers.get::<Claim>(WatchScope::all());
-    let revisions = context.informers.get::<ControllerRevision>(WatchScope::all());
+    let revisions = context.informers.get::<Packed<ControllerRevision>>(WatchScope::all());
     sets.synced().await;
     pods.synced().await;
     claims.synced().await;
@@ -118,6 +119,7 @@ impl StatefulSetController {
             self.expectations.forget(&key);
             return Ok(None);
         };
+        let set = set.whole()?;
         let selector = template::selector(Some(&set.spec.selector))?;
         if selector.is_everything() {
             return Ok(None);

@@ -25,6 +25,3 @@ mod spares;
 mod volumes;
 mod volumes_at_random;
 mod workloads;
-// The program's own rules, as used by admission.
-#[path = "../../../../../pkg/app/server/src/quota_usage.rs"]
-mod usage;

@@ -1,13 +1,10 @@
 //! ResourceQuotas with a real API server: deleted objects are subtracted, and wrong entries in a status are corrected.
 
-use std::sync::Arc;
-
 use api_fixture::{Api, until};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
 
 use crate::running::{Options, start_with};
-use crate::usage::AdmissionUsage;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const QUOTA: &str = "/api/v1/namespaces/default/resourcequotas/q";
@@ -22,8 +19,7 @@ async fn until_used(api: &Api, wanted: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_status_follows_what_is_there() {
-    let (api, shutdown) =
-        start_with(Options { quota_usage: Some(Arc::new(AdmissionUsage)), ..Default::default() }).await;
+    let (api, shutdown) = start_with(Options::default()).await;
     let quota = json!({
         "apiVersion": "v1", "kind": "ResourceQuota", "metadata": { "name": "q" }, "spec": { "hard": { "secrets": "3" } },
     });

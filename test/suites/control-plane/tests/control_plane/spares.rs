@@ -1,6 +1,5 @@
 //! Spare pods, with a real API server. The tests write what servers, the scheduler and kubelets would.
 
-use std::sync::Arc;
 
 use api_fixture::{Api, until};
 use component_base::Shutdown;
@@ -316,8 +315,7 @@ async fn spares_wait_for_the_end_of_a_mass_failure() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_spare_exceeds_no_quota() {
-    let quota_usage: Arc<dyn controller::QuotaUsage> = Arc::new(crate::usage::AdmissionUsage);
-    let cluster = Cluster::start(Options { quota_usage: Some(quota_usage), ..Options::default() }).await;
+    let cluster = Cluster::start(Options::default()).await;
     let pods = cluster.deploy("web", &["a"], json!({})).await;
     let quota = json!({ "metadata": { "name": "q" }, "spec": { "hard": { "pods": "1" } } });
     cluster.api.post(&format!("{CORE}/resourcequotas"), &quota).await.expect(201);

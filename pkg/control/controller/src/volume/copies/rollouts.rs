@@ -42,13 +42,16 @@ pub fn short_hash(text: &str) -> String {
 impl Rollout {
     /// `record` is the UID of the last record, which also tells a new installation from an earlier one.
     pub fn of_release(name: &str, record: &str, progress: RolloutProgress) -> Self {
-        Self { is_release: true, ..Self::of_workload(&format!("release/{name}"), record, Some(name), progress) }
+        Self {
+            is_release: true,
+            ..Self::of_workload(&format!("release/{name}"), &short_hash(record), Some(name), progress)
+        }
     }
 
     /// `name` includes the kind.
-    pub fn of_workload(name: &str, template: &str, release: Option<&str>, progress: RolloutProgress) -> Self {
+    pub fn of_workload(name: &str, template_hash: &str, release: Option<&str>, progress: RolloutProgress) -> Self {
         let release = release.map(str::to_owned);
-        Self { name: short_hash(name), version: short_hash(template), release, is_release: false, progress }
+        Self { name: short_hash(name), version: template_hash.to_owned(), release, is_release: false, progress }
     }
 
     fn differs_from(&self, versions: &BTreeMap<String, String>) -> bool {
@@ -187,11 +190,14 @@ mod tests {
     }
 
     fn plain(name: &str, version: &str, progress: RolloutProgress) -> Rollout {
-        Rollout::of_workload(name, version, None, progress)
+        Rollout::of_workload(name, &short_hash(version), None, progress)
     }
 
     fn wiki(version: &str, record: RolloutProgress, workload: RolloutProgress) -> [Rollout; 2] {
-        [Rollout::of_release("wiki", version, record), Rollout::of_workload("web", version, Some("wiki"), workload)]
+        [
+            Rollout::of_release("wiki", version, record),
+            Rollout::of_workload("web", &short_hash(version), Some("wiki"), workload),
+        ]
     }
 
     /// Looks at the namespace, and returns the second at which the backup is due.

@@ -12,7 +12,8 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde::de::IgnoredAny;
 
 use super::helm::{self, RecordLabels};
-use super::rollouts::{NamespaceRollouts, Rollout, RolloutProgress};
+use super::rollouts::{NamespaceRollouts, Rollout, RolloutProgress, short_hash};
+use crate::packed::{Packable, Packed};
 use crate::skeleton::ControllerTasks;
 use crate::template::canonical;
 
@@ -26,7 +27,7 @@ struct HelmRecord {
 
 client::cached!(HelmRecord, "", "", "", at metadata);
 
-trait Workload: Cached + k8s_openapi::Metadata<Ty = kube::api::ObjectMeta> {
+trait Workload: Cached + Packable {
     fn template(&self) -> &PodTemplateSpec;
 
     /// `None` without a status for the present spec.
@@ -91,25 +92,30 @@ impl Workload for DaemonSet {
     }
 }
 
-fn rollout_of<W: Workload>(workload: &W) -> Rollout {
+fn rollout_of<W: Workload>(packed: &Packed<W>) -> Rollout {
+    let workload: &W = packed;
     let release = workload.metadata().annotations.as_ref().and_then(|all| all.get(helm::RELEASE_NAME));
     Rollout::of_workload(
         &format!("{}/{}", W::PLURAL, workload.name()),
-        &canonical(workload.template()).to_string(),
+        packed.digest(|whole| short_hash(&canonical(whole.template()).to_string())),
         release.map(String::as_str),
         workload.progress().unwrap_or(RolloutProgress::Unfinished),
     )
 }
 
-fn rollouts_in<W: Workload>(informer: &Informer<W>, namespace: &str) -> Vec<Rollout> {
+fn rollouts_in<W: Workload>(informer: &Informer<Packed<W>>, namespace: &str) -> Vec<Rollout> {
     informer.store().list_namespace(namespace).iter().map(|workload| rollout_of(&**workload)).collect()
 }
 
-fn feed_workloads<W: Workload>(tasks: &mut ControllerTasks, informer: &Informer<W>, queue: &WorkQueue<CompactString>) {
+fn feed_workloads<W: Workload>(
+    tasks: &mut ControllerTasks,
+    informer: &Informer<Packed<W>>,
+    queue: &WorkQueue<CompactString>,
+) {
     let queue = queue.clone();
-    tasks.feed(informer, move |change: &ObjectChange<W>| {
+    tasks.feed(informer, move |change: &ObjectChange<Packed<W>>| {
         let [old, new] =
-            [&change.old, &change.new].map(|it| it.as_ref().map(|it| (it.metadata().generation, it.progress())));
+            [&change.old, &change.new].map(|it| it.as_ref().map(|it| (W::metadata(it).generation, it.progress())));
         if old != new {
             queue.add_after(change.key.namespace.clone(), GATHERING);
         }
@@ -117,9 +123,9 @@ fn feed_workloads<W: Workload>(tasks: &mut ControllerTasks, informer: &Informer<
 }
 
 pub struct WorkloadCaches {
-    deployments: Informer<Deployment>,
-    stateful_sets: Informer<StatefulSet>,
-    daemon_sets: Informer<DaemonSet>,
+    deployments: Informer<Packed<Deployment>>,
+    stateful_sets: Informer<Packed<StatefulSet>>,
+    daemon_sets: Informer<Packed<DaemonSet>>,
     records: [Informer<HelmRecord>; 2],
 }
 

@@ -28,7 +28,6 @@ use crate::running::{Options, prepare};
 fn options() -> Options {
     let pool = vec!["10.99.0.1".parse().unwrap()..="10.99.255.254".parse().unwrap()];
     Options {
-        quota_usage: Some(Arc::new(crate::usage::AdmissionUsage)),
         local_storage: LocalStorage::Enabled { path: "/data".to_owned() },
         load_balancer: Some(LoadBalancerSettings { pool, ..LoadBalancerSettings::default() }),
         cluster_cidr: Some("10.0.0.0/8".parse().unwrap()),

@@ -35,8 +35,6 @@ pub fn client_of(api: &Api, user: UserInfo, nodes: &Nodes, faults: &Faults) -> c
 /// Deviations from a default server.
 #[derive(Default)]
 pub struct Options {
-    /// How objects count against quotas.
-    pub quota_usage: Option<Arc<dyn controller::QuotaUsage>>,
     pub local_storage: controller::LocalStorage,
     pub load_balancer: Option<controller::LoadBalancerSettings>,
     /// The ranges for pods, if the controllers share them out.
@@ -65,17 +63,8 @@ pub async fn start_with(options: Options) -> (Api, Shutdown) {
 
 /// Starts the server. The controllers, which this configuration starts, act each under its own account.
 pub async fn prepare(options: Options) -> (Api, controller::Config) {
-    let Options {
-        quota_usage,
-        local_storage,
-        load_balancer,
-        cluster_cidr,
-        clock,
-        lacks_spare_pods,
-        nodes,
-        faults,
-        before,
-    } = options;
+    let Options { local_storage, load_balancer, cluster_cidr, clock, lacks_spare_pods, nodes, faults, before } =
+        options;
     let api = Api::start().await;
     for (collection, object) in before {
         let created = api.post(collection, &object).await;
@@ -104,7 +93,6 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         node_grace: std::time::Duration::from_secs(50),
         spare_pods: (!lacks_spare_pods).then(controller::SparePods::default),
         ended_pods_max: usize::MAX,
-        quota_usage,
         forecast: None,
         volume_copies: None,
         local_storage,

@@ -1,11 +1,12 @@
 //! Which objects a quota counts.
 
 use apimachinery::meta::ObjectExt;
-use pod_rules::{PodResources, QosClass};
 use serde_json::{Value, json};
 
 use super::usage::counts;
-use crate::resources::amounts;
+use super::{Kind, PODS, VOLUME_CLAIMS};
+use crate::amounts::amounts;
+use crate::{PodResources, QosClass};
 
 /// Where a claim names VolumeAttributesClasses.
 const ATTRIBUTES_CLASSES: [&str; 3] = [
@@ -18,35 +19,67 @@ const ATTRIBUTES_CLASSES: [&str; 3] = [
 pub fn matches(quota: &Value, group: &str, resource: &str, object: &Value) -> bool {
     let hard = amounts(quota.at("status/hard"));
     hard.keys().any(|name| counts(name, group, resource))
-        && selectors(quota).iter().all(|selector| in_scope(selector, group, resource, object))
+        && selectors(quota).iter().all(|selector| ScopeFacts::of((group, resource), object).satisfy(selector))
 }
 
 /// `scopes` and `scopeSelector` as one list.
-fn selectors(quota: &Value) -> Vec<Value> {
+pub(super) fn selectors(quota: &Value) -> Vec<Value> {
     let plain = quota.array_at("spec/scopes").iter();
     let plain = plain.map(|scope| json!({ "scopeName": scope, "operator": "Exists" }));
     plain.chain(quota.array_at("spec/scopeSelector/matchExpressions").iter().cloned()).collect()
 }
 
-fn in_scope(selector: &Value, group: &str, resource: &str, object: &Value) -> bool {
-    let scope = selector.str_at("scopeName");
-    match (group, resource) {
-        ("", "pods") => match scope {
-            "Terminating" => is_terminating(object),
-            "NotTerminating" => !is_terminating(object),
-            "BestEffort" => is_best_effort(object),
-            "NotBestEffort" => !is_best_effort(object),
-            "PriorityClass" => selects(selector, object.str_at("spec/priorityClassName")),
-            "CrossNamespacePodAffinity" => has_cross_namespace_affinity(object),
-            _ => false,
-        },
-        ("", "persistentvolumeclaims") if scope == "VolumeAttributesClass" => {
-            // While a volume is being modified, it counts for both classes.
-            let names = ATTRIBUTES_CLASSES.map(|path| object.str_at(path));
-            let is_absent = names.iter().all(|name| name.is_empty());
-            names.iter().any(|name| (is_absent || !name.is_empty()) && selects(selector, name))
+/// What the scopes of a quota ask about an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ScopeFacts {
+    Pod {
+        is_terminating: bool,
+        is_best_effort: bool,
+        crosses_namespaces: bool,
+        priority_class: String,
+    },
+    VolumeClaim {
+        attributes_classes: [String; 3],
+    },
+    /// Only quotas without scopes count it.
+    Other,
+}
+
+impl ScopeFacts {
+    pub(super) fn of(kind: Kind<'_>, object: &Value) -> Self {
+        match kind {
+            PODS => Self::Pod {
+                is_terminating: is_terminating(object),
+                is_best_effort: PodResources::from_json(object).qos_class() == QosClass::BestEffort,
+                crosses_namespaces: has_cross_namespace_affinity(object),
+                priority_class: object.str_at("spec/priorityClassName").to_owned(),
+            },
+            VOLUME_CLAIMS => {
+                Self::VolumeClaim { attributes_classes: ATTRIBUTES_CLASSES.map(|path| object.str_at(path).to_owned()) }
+            }
+            _ => Self::Other,
         }
-        _ => false,
+    }
+
+    pub(super) fn satisfy(&self, selector: &Value) -> bool {
+        let scope = selector.str_at("scopeName");
+        match self {
+            Self::Pod { is_terminating, is_best_effort, crosses_namespaces, priority_class } => match scope {
+                "Terminating" => *is_terminating,
+                "NotTerminating" => !is_terminating,
+                "BestEffort" => *is_best_effort,
+                "NotBestEffort" => !is_best_effort,
+                "PriorityClass" => selects(selector, priority_class),
+                "CrossNamespacePodAffinity" => *crosses_namespaces,
+                _ => false,
+            },
+            Self::VolumeClaim { attributes_classes: names } if scope == "VolumeAttributesClass" => {
+                // While a volume is being modified, it counts for both classes.
+                let is_absent = names.iter().all(String::is_empty);
+                names.iter().any(|name| (is_absent || !name.is_empty()) && selects(selector, name))
+            }
+            _ => false,
+        }
     }
 }
 
@@ -64,10 +97,6 @@ fn selects(selector: &Value, value: &str) -> bool {
 
 pub fn is_terminating(pod: &Value) -> bool {
     pod.i64_at("spec/activeDeadlineSeconds").is_some_and(|seconds| seconds >= 0)
-}
-
-fn is_best_effort(pod: &Value) -> bool {
-    PodResources::from_json(pod).qos_class() == QosClass::BestEffort
 }
 
 fn has_cross_namespace_affinity(pod: &Value) -> bool {
@@ -124,7 +153,7 @@ mod tests {
         let claim = json!({"spec": {"volumeAttributesClassName": "new"}, "status": {"currentVolumeAttributesClassName": "old"}});
         for (class, counts) in [("old", true), ("new", true), ("other", false)] {
             let selector = json!({"scopeName": "VolumeAttributesClass", "operator": "In", "values": [class]});
-            assert_eq!(in_scope(&selector, "", "persistentvolumeclaims", &claim), counts, "{class}");
+            assert_eq!(ScopeFacts::of(VOLUME_CLAIMS, &claim).satisfy(&selector), counts, "{class}");
         }
     }
 }

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use apimachinery::extended_resources::IMPLICIT_PREFIX;
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::{Quantity, QuantityFormat};
-use pod_rules::{PodResources, Requirement, ResourceStatus};
 use serde_json::Value;
 
-use crate::resources::{Amounts, amounts};
+use super::RESOURCE_CLAIMS;
+use crate::amounts::amounts;
+use crate::{Amounts, PodResources, Requirement, ResourceStatus};
 
 /// Kinds whose count has a short name in addition to `count/<resource>`.
 const ALIASED: &[&str] = &[
@@ -25,17 +26,15 @@ const OBLIGING: &[&str] = &["cpu", "memory", "requests.cpu", "requests.memory", 
 const CLASS_MARK: &str = ".storageclass.storage.k8s.io/";
 /// Follows the name of a DeviceClass.
 pub(super) const DEVICES_MARK: &str = ".deviceclass.resource.k8s.io/devices";
-pub(super) const DEVICE_CLASSES: (&str, &str) = ("resource.k8s.io", "deviceclasses");
-pub(super) const RESOURCE_CLAIMS: (&str, &str) = ("resource.k8s.io", "resourceclaims");
 /// A request for all matching devices counts as the most that a claim can get.
 const DEVICES_MAX: i64 = 32;
 
-fn one() -> Quantity {
+pub(super) fn one() -> Quantity {
     Quantity::new(1, QuantityFormat::DecimalSi)
 }
 
 /// `count/pods`, `count/deployments.apps`
-fn count_name(group: &str, resource: &str) -> String {
+pub(super) fn count_name(group: &str, resource: &str) -> String {
     if group.is_empty() { format!("count/{resource}") } else { format!("count/{resource}.{group}") }
 }
 
@@ -81,12 +80,12 @@ fn is_extended(name: &str) -> bool {
             .is_some_and(|(domain, _)| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io"))
 }
 
-pub(super) fn is_extended_request(quota_resource: &str) -> bool {
+pub fn is_extended_request(quota_resource: &str) -> bool {
     quota_resource.strip_prefix("requests.").is_some_and(is_extended)
 }
 
 /// The kind (group, plural) that a quota resource counts.
-pub fn resources_of(quota_resource: &str) -> Option<(String, String)> {
+pub(super) fn resources_of(quota_resource: &str) -> Option<(String, String)> {
     if let Some(counted) = quota_resource.strip_prefix("count/") {
         let (resource, group) = counted.split_once('.').unwrap_or((counted, ""));
         return Some((group.to_owned(), resource.to_owned()));
@@ -122,9 +121,11 @@ pub fn usage(group: &str, resource: &str, object: &Value, now: i64) -> Amounts {
 
 fn is_over(pod: &Value, now: i64) -> bool {
     let terminal = matches!(pod.str_at("status/phase"), "Succeeded" | "Failed");
-    // The timestamp is the end of the grace period.
-    let deleted = apimachinery::time::parse_seconds(pod.meta_str("deletionTimestamp")).is_some_and(|at| at < now);
-    terminal || deleted
+    terminal || grace_end(pod).is_some_and(|at| at < now)
+}
+
+pub(super) fn grace_end(pod: &Value) -> Option<i64> {
+    apimachinery::time::parse_seconds(pod.meta_str("deletionTimestamp"))
 }
 
 fn add_pod(used: &mut Amounts, pod: &Value) {
@@ -231,7 +232,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::resources::shown;
+    use crate::amounts::shown;
 
     #[test]
     fn objects_use_what_upstream_counts() {

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use apimachinery::quantity::Quantity;
-pub use pod_rules::Amounts;
 use serde_json::{Map, Value};
+
+use crate::Amounts;
 
 /// Reads a ResourceList, without invalid quantities (validation refuses those elsewhere).
 pub fn amounts(list: Option<&Value>) -> Amounts {
