@@ -34,7 +34,7 @@ pub fn run(seed: u64, bug: Option<PlantedBug>) -> Result<()> {
 
         let records = cluster.history.records();
         coverage::reach_log_texts(&records);
-        for violation in rules::judge_history(&records) {
+        for violation in rules::judge_history(&records, &cluster.retired.name) {
             eprintln!("{violation}");
         }
         outcome

@@ -32,14 +32,16 @@ fn named<const RULES: usize>(results: [(&str, Vec<String>); RULES]) -> Vec<Strin
     lines
 }
 
-/// The rules for what the machines have done. Those about leaders and pods hold within each timeline.
-pub fn judge_history(records: &[Record]) -> Vec<String> {
+/// The rules for what the machines have done. Those about leaders and pods hold within each timeline, and not
+/// for the `retired` machine, which is a cluster of its own.
+pub fn judge_history(records: &[Record], retired: &str) -> Vec<String> {
     let mut lines = named([
         ("no_panic", no_panic::violations(records)),
         ("stands_back", stands_back::violations(records)),
         ("no_empty_cluster", no_empty_cluster::violations(records)),
     ]);
-    for records in timelines(records) {
+    let of_cluster = Vec::from_iter(records.iter().filter(|record| record.machine != retired).cloned());
+    for records in timelines(&of_cluster) {
         lines.extend(named([
             ("one_leader", one_leader::violations(records)),
             ("one_restart", one_restart::violations(records)),
