@@ -91,5 +91,6 @@ fn drop_deleted_tokens(archive: &mut Archive, later: &Timeline, state: &mvcc::Sn
     let is_later = archive.header.timeline().compare(later) == Relation::Behind;
     let deleted = Vec::from_iter(bootstrap_tokens(&archive.state).filter(|key| is_later && state.get(key).is_none()));
     archive.state = archive.state.moved_on(archive.state.revision().get(), &deleted);
+    archive.header.objects = archive.header.objects.saturating_sub(deleted.len() as u64);
     !deleted.is_empty()
 }
