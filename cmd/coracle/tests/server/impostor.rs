@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use pki::{CertificateAuthority, Sans};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::running::{Server, until};
+use crate::running::{CONFIG, Server, until};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
@@ -25,7 +25,8 @@ async fn an_impostor_gets_no_short_token() {
     let sans = Sans { hostnames: Vec::new(), ips: vec![Ipv4Addr::LOCALHOST.into()] };
     let identity = pki::TlsIdentity::new(&authority.issue_server("impostor", &[], &sans).unwrap()).unwrap();
     let mut tls = pki::tls::api_server_config(&identity).unwrap();
-    tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+    // Without a negotiation, clients speak HTTP/1.1.
+    tls.alpn_protocols.clear();
     let tls = Arc::new(tls);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
@@ -38,8 +39,8 @@ async fn an_impostor_gets_no_short_token() {
     });
 
     let directory = tempfile::tempdir().unwrap();
-    let flags = ["--disable-agent", "--server", &url, "--token", TOKEN];
-    let joiner = Server::start_with(directory.path(), &directory.path().join("data"), &flags);
+    std::fs::write(directory.path().join(CONFIG), format!("server: {url}\ntoken: {TOKEN}\n")).unwrap();
+    let joiner = Server::start_with(directory.path(), &directory.path().join("data"), &["--disable-agent"]);
     until("the refusal", async || joiner.log().contains("does not prove that it knows this token")).await;
 
     let heads = Vec::from_iter(heads.try_iter()).join("\n").to_lowercase();

@@ -117,7 +117,7 @@ pub enum TokenProblem {
     #[error("the cluster of --server {0} does not know it; it may have expired or been replaced")]
     Unknown(String),
     #[error(
-        "--server {0} does not prove that it knows this token, so it did not get it. Check the address. A server of release \
+        "{0} does not prove that it knows this token, so it did not get it. Check the address. A server of release \
          0.6 needs the full token (K10…) from its server/token"
     )]
     Unproven(String),

@@ -14,6 +14,7 @@ const LAYERS: &[(u8, &[&str])] = &[
             "apimachinery",
             "component-base",
             "families",
+            "timeline",
             "mvcc",
             "cri",
             "csi",

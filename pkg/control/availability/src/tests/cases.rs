@@ -211,7 +211,8 @@ fn a_quota_delays_or_forbids_a_replacement() {
         ("services", "2", SPARE, SPARE),
     ] {
         let mut cluster = Cluster::of(&["a", "b"]);
-        cluster.add("resourcequotas", "q", json!({"status": {"hard": {resource: hard}, "used": {resource: "2"}}}));
+        let status = json!({"hard": {resource: hard}, "used": {resource: "2"}});
+        cluster.add("resourcequotas", "q", json!({"spec": {"hard": {resource: hard}}, "status": status}));
         cluster.single("first", json!({})).single("second", json!({}));
         assert_eq!([cluster.fate("first"), cluster.fate("second")], [first, second], "{resource}={hard}");
     }

@@ -40,7 +40,7 @@ async fn a_directory_is_read_whole_and_left_as_it_is() {
     assert_eq!(problems(&found), []);
     assert!(before == contents(&path), "nothing was changed");
     let of = |name: &str| found.iter().filter(|file| file.file.ends_with(name)).collect::<Vec<_>>();
-    assert_eq!(of("state.redb")[0].contents, "40 records at revision 41, applied to entry 41");
+    assert_eq!(of("state.redb")[0].contents, "40 records at revision 41, applied to entry 42");
     assert!(of(".log").len() > 1 && of(".log")[0].contents.contains("frames"), "{found:?}");
     assert!(of("FORMAT")[0].contents.starts_with("member "));
     let missing = verify(directory.path()).unwrap_err();

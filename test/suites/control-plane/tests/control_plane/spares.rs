@@ -1,6 +1,5 @@
 //! Spare pods, with a real API server. The tests write what servers, the scheduler and kubelets would.
 
-
 use api_fixture::{Api, until};
 use component_base::Shutdown;
 use failover::boot::ACCEPTS_OVERLAP;
