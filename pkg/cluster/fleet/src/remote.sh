@@ -245,7 +245,10 @@ snapshot() {
 
 # list_data DATA_DIR: a machine may have kept its data, and no program.
 list_data() {
-    [ ! -x "$program" ] || exec "$program" machine data "$1"
+    if [ -x "$program" ]; then
+        "$program" machine data "$1"
+        return
+    fi
     for path in "$1"/storage/[!_]* "$1"/snapshots "$1"/server*; do
         [ ! -e "$path" ] || printf '%s\n' "$path"
     done
