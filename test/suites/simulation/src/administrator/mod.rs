@@ -118,10 +118,11 @@ impl<'a> Administrator<'a> {
         let trap = self.act.has_kill.then_some(trap);
         match self.act.kind {
             ActKind::OlderDisk | ActKind::OlderDisks | ActKind::BlankDisk => {
+                let lost = filler::revision(cluster.api_of(server)).await;
                 self.change_disks()?;
                 cluster.set_trap(server, trap)?;
                 if !self.act.has_kill {
-                    self.go_to_extreme().await?;
+                    self.go_to_extreme(lost).await?;
                 }
             }
             ActKind::Reset => commands::take_over(cluster, server, Takeover::Reset, trap).await?,
@@ -138,7 +139,7 @@ impl<'a> Administrator<'a> {
         Ok(())
     }
 
-    async fn go_to_extreme(&mut self) -> Result<()> {
+    async fn go_to_extreme(&mut self, lost: u64) -> Result<()> {
         let (cluster, quorum) = (self.cluster, self.bare_quorum());
         match self.act.kind {
             ActKind::BlankDisk => {
@@ -147,7 +148,7 @@ impl<'a> Administrator<'a> {
             }
             ActKind::OlderDisks => {
                 quorum.iter().try_for_each(|server| cluster.change(server, |hardware| hardware.is_off = false))?;
-                filler::outgrow_log(cluster.api_of(quorum[0]), &mut self.random).await;
+                filler::outgrow_log(cluster.api_of(quorum[0]), lost, &mut self.random).await;
             }
             _ => {}
         }
