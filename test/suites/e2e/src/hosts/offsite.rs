@@ -186,7 +186,7 @@ pub fn wipe(server: &mut Host) -> anyhow::Result<()> {
 
 fn refusals(host: &Host, name: &str, key: &str) -> anyhow::Result<()> {
     let (other, _) = s3::recovery_key("other.key")?;
-    refused(host, &format!("snapshot restore {name}"), &["give --recovery-key"])?;
+    refused(host, &format!("snapshot restore {name}"), &["--recovery-key FILE"])?;
     refused(
         host,
         &format!("snapshot restore {name} --recovery-key={other}"),

@@ -158,11 +158,11 @@ fn reconnected(hosts: &[Host]) -> anyhow::Result<()> {
 }
 
 fn lost_lock(hosts: &[Host]) -> anyhow::Result<()> {
-    // Holds the run at the agent.
+    let run = start_at(&hosts[0])?;
+    // Holds the run at the agent. Any earlier, it would wait before it has read the machines.
     let mut blocker = hosts[1].command(Path::new("flock"));
     let blocker = blocker.args(["/run/coracle-cluster-step.lock", "cat"]).stdin(std::process::Stdio::piped());
     let mut blocker = blocker.spawn()?;
-    let run = start_at(&hosts[0])?;
     refused("apply", &["another run works", LOCK])?;
     hosts[0].run(&format!("rm {LOCK}"))?;
     let said = finish(run).err().context("the run went on")?.to_string();
