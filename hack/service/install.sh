@@ -9,6 +9,7 @@
 #   An installed machine keeps its role. On a new one, the default is server, or agent if CORACLE_URL is set.
 #   The service starts with the flags; the configuration file /etc/coracle/config.yaml is the better place for them.
 #   Earlier flags and variables stay, unless this run gives the same setting. An empty variable removes its setting.
+#   --cluster-init holds for this run only.
 #
 # Environment:
 #   CORACLE_*                     environment of the service, stored in /etc/coracle/coracle[-agent].env for root only

@@ -48,9 +48,10 @@ impl LocalServer {
         let kubeconfig = std::path::absolute(&admin.kubeconfig).ok()?;
         let mut services = invocations.into_iter().filter_map(|invocation| LocalService::of(invocation).ok());
         let service = services.find(|service| {
+            // One that has not found its cluster yet has neither file.
             service.role() == "server"
                 && Path::new(&service.setting("write-kubeconfig")) == kubeconfig
-                && service.data_dir().join("server").exists()
+                && (service.data_dir().join("server").exists() || !kubeconfig.exists())
         })?;
         Some(Self {
             name: service.setting("node-name"),

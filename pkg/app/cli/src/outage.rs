@@ -31,8 +31,9 @@ pub async fn of(server: &LocalServer, admin: &AdminOptions) -> ServerOutage {
     let of_next_start = || next_start::check(&server.invocation).err().map(|error| with_causes(&error));
     match local_access::last_error(&server.data_dir).or_else(of_next_start) {
         Some(error) => of_error(error, &server.data_dir).await,
-        None if LocalServer::running(admin).is_some() => ServerOutage::Starting,
-        None => ServerOutage::Stopped,
+        None if LocalServer::running(admin).is_none() => ServerOutage::Stopped,
+        None if membership::ServerDirectory::of(&server.data_dir).has_files() => ServerOutage::Starting,
+        None => ServerOutage::WithoutCluster,
     }
 }
 

@@ -21,7 +21,7 @@ pub fn problem(context: &ServerContext) -> Option<Problem> {
             format!("{address}: this cluster waits, because another cluster serves this address from {servers}"),
             format!(
                 "If that one is in use, switch this cluster's machines off, or give it another address with `coracle settings \
-                 set`. If you want this one instead, stop Coracle on {servers}."
+                 set vip=ADDRESS`. If you want this one instead, stop Coracle on {servers}."
             ),
         )
     } else {

@@ -42,7 +42,7 @@ mod moves;
 mod network_admission;
 mod open_store;
 mod outdated;
-mod own_cluster;
+pub mod own_cluster;
 mod peer_topic;
 mod pod_admission;
 mod problems;

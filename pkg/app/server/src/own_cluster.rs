@@ -134,12 +134,17 @@ pub async fn find_or_create(options: &mut ServerOptions, heartbeats: &Shutdown) 
 /// the virtual IP, or creates it if it is told to.
 pub fn forget_own_url(options: &mut ServerOptions) {
     let (vip, is_told) = (options.virtual_addresses.vip, options.member.cluster_init);
-    let is_own = |address: SocketAddr| match Some(address.ip()) == vip {
-        true => is_told,
-        false => (vip.is_some() || is_told) && is_local(address),
-    };
     let port = options.api.https_listen_port;
-    options.member.server.take_if(|url| addresses_of(url).any(|address| address.port() == port && is_own(address)));
+    let is_vip = |url: &str| addresses_of(url).any(|address| Some(address.ip()) == vip && address.port() == port);
+    options
+        .member
+        .server
+        .take_if(|url| (is_told && is_vip(url)) || ((is_told || vip.is_some()) && is_own_url(url, port, vip)));
+}
+
+/// Whether `url` names this machine's server, whose API has this port. The virtual IP names whichever server has it.
+pub fn is_own_url(url: &str, port: u16, vip: Option<IpAddr>) -> bool {
+    addresses_of(url).any(|address| address.port() == port && Some(address.ip()) != vip && is_local(address))
 }
 
 fn addresses_of(url: &str) -> impl Iterator<Item = SocketAddr> {
@@ -154,6 +159,15 @@ fn is_local(address: SocketAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_is_the_own_one_by_any_local_name_but_not_by_the_virtual_ip() {
+        let loopback = Some(IpAddr::from([127, 0, 0, 1]));
+        assert!(is_own_url("https://localhost:6443", 6443, None));
+        assert!(
+            !is_own_url("https://127.0.0.1:16443", 6443, None) && !is_own_url("https://127.0.0.1:6443", 6443, loopback)
+        );
+    }
 
     #[test]
     fn unreadable_settings_do_not_pass_for_those_without_a_virtual_ip() {

@@ -31,7 +31,7 @@ pub enum LoggingError {
 /// logs only if a feature is on, which only tests ask for.
 pub fn init(level: &str) -> Result<(), LoggingError> {
     let quiet = "openraft=error,hyper=warn,h2=warn,tower=warn,rustls=off,hyper_rustls=off,kube_client=warn,tonic=warn,\
-         netlink_proto=warn,rustic_core=warn";
+         netlink_proto=error,rustic_core=warn";
     let filter = match std::env::var("RUST_LOG") {
         Ok(spec) => EnvFilter::try_new(spec),
         Err(_) => EnvFilter::try_new(format!("{quiet},{level}")),

@@ -20,6 +20,8 @@ pub enum ServerOutage {
     Stopped,
     /// Its process runs, and has not opened the store yet.
     Starting,
+    /// Its process runs, and has neither joined a cluster nor created one.
+    WithoutCluster,
     Hanging,
     /// It works, but its kubeconfig gets this error.
     PortUnusable(String),
@@ -76,6 +78,14 @@ impl ServerOutage {
                 ("ServerSilent", "it does not run".to_owned(), format!("Run {RESTART}. {LOG} shows its end."))
             }
             Self::Starting => ("ServerNotReady", "it is starting".to_owned(), format!("If this lasts, read {LOG}.")),
+            Self::WithoutCluster => (
+                "ServerNotReady",
+                "it has no data, and waits for its cluster".to_owned(),
+                format!(
+                    "Switch the other servers on; {LOG} says what it waits for. Only if this is the first server of a new \
+                     cluster, run `install.sh server --cluster-init`."
+                ),
+            ),
             Self::Hanging => {
                 ("ServerSilent", "its process hangs".to_owned(), format!("Run {RESTART}. Its pods keep running."))
             }

@@ -195,14 +195,17 @@ impl Rejoin {
 
     /// Fails unless the cluster can take a server while this one is stopped.
     async fn check_is_spare(&self, is_member: bool) -> anyhow::Result<()> {
+        let (port, vip) =
+            (self.service.setting("https-listen-port").parse()?, self.service.setting("vip").parse().ok());
+        ensure!(
+            !server::own_cluster::is_own_url(&self.url, port, vip),
+            "{} is this server; give another as --server",
+            self.url
+        );
         if is_member && let Some(list) = own_list(&self.data_dir).await {
-            ensure!(list.works_without_own(), "the other servers have no quorum without this one. {WRONG_MACHINE}");
-            let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
-            let own = list.members.iter().find(|member| member.id == list.answered_by).map(|own| host(&own.address));
             ensure!(
-                own != Some(host(&join::server_address(&self.url)?)),
-                "{} is this server; give another as --server",
-                self.url
+                list.works_without_own(),
+                "the other servers have no quorum without this one, so start any that is off. {WRONG_MACHINE}"
             );
         }
         self.check_is_ready(is_member).await

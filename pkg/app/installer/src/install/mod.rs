@@ -199,10 +199,12 @@ impl Installation {
         let needs_trial = future.is_new || future.setting("default-runtime") == Some("crun");
         let trial = if needs_trial && future.needs("containerd") { future.try_pod(self) } else { Ok(()) };
         self.put_service(&definition)?;
-        start::service(self, &future)?;
-        if !self.has_option("SKIP_START") {
+        let started = start::service(self, &future);
+        // A server that was refused keeps trying, and must not create a cluster when the others are off one day.
+        if !self.has_option("SKIP_START") && (started.is_ok() || self.service.role == Role::Server) {
             self.forget_first_start(definition, &future)?;
         }
+        started?;
         if let Err(problem) = trial {
             warn(&format!("pods do not work here, as `coracle check-config` shows too: {problem:#}"));
         }

@@ -82,11 +82,10 @@ fn restart_and_report(service: Service) -> anyhow::Result<()> {
     })
 }
 
+/// Failed connections follow the line that says what the service waits for, and would hide it.
 fn last_words(log: &str) -> String {
-    log.lines()
-        .rfind(|line| !line.trim().is_empty())
-        .map(|line| format!("; its log ends with: {line}"))
-        .unwrap_or_default()
+    let last = |part: &str| log.lines().rfind(|line| line.contains(part) && !line.trim().is_empty());
+    last(": waiting ").or_else(|| last("")).map(|line| format!("; its log says: {line}")).unwrap_or_default()
 }
 
 /// Up to 0.6.0, nothing would mark the packets for pods, or follow the isolation of pods on the bridge.

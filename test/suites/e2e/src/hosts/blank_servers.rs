@@ -56,7 +56,7 @@ pub fn serves_no_empty_copy() -> anyhow::Result<()> {
             hosts[0].write("data/server/manifests/web.yaml", WEB)?;
             hosts[0].relaunch_until(&[WAITS])?;
             ensure!(!hosts[0].dir.join("data/server/db").exists(), "it has a store");
-            Ok(())
+            refused(&hosts[0], "status", &["waits for its cluster"])
         })?;
         step("it joins when the others return", || {
             hosts[1..].iter_mut().try_for_each(Host::relaunch)?;
