@@ -51,8 +51,9 @@ pub fn is_named() -> anyhow::Result<()> {
             on_host(&hosts[0], &install, "n", 0, &["coracle is ready"])
         })?;
         step("over SSH, an uninstall needs a flag", || {
-            let line =
-                format!("ssh -F {}/ssh_config root@{} coracle-uninstall", work_dir().display(), hosts[0].address);
+            // Not every sshd has that directory in its PATH.
+            let login = format!("ssh -F {}/ssh_config root@{}", work_dir().display(), hosts[0].address);
+            let line = format!("{login} /usr/local/bin/coracle-uninstall");
             let refusal = shell(&line).err().context("it has not asked")?.to_string();
             ensure!(refusal.contains("--purge") && refusal.contains("--keep-data"), "{refusal}");
             k.run("get ingress typo").map(drop)
