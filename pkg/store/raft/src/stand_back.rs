@@ -129,9 +129,9 @@ impl MemberCore {
     pub(crate) async fn meet_others(&self) {
         let Some(links) = &self.links else { return };
         for id in self.nodes().into_keys().filter(|id| *id != self.identity.id()) {
-            // The link has its own pauses between two attempts to connect.
-            while let Some(link) = links.find(id)
-                && (link.client().await.is_err() || self.is_in_doubt_against(id))
+            // Just after a start, the link may not exist yet. It has its own pauses between two attempts to connect.
+            while let Some(node) = self.nodes().remove(&id)
+                && (links.get(id, &node.address).client().await.is_err() || self.is_in_doubt_against(id))
             {
                 sleep(MEET_AGAIN_AFTER).await;
             }
