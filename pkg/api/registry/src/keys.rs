@@ -75,6 +75,11 @@ pub fn urgency(key: &[u8], body: &[u8]) -> Urgency {
     }
 }
 
+/// Whether the key is that of a Lease or an Event, whose content is soon out of date.
+pub fn expires(key: &[u8]) -> bool {
+    key.starts_with(b"/registry/coordination.k8s.io/leases/") || key.starts_with(b"/registry/core/events/")
+}
+
 /// Names the objects of a directory of keys, such as `deployments.apps in shop`.
 pub fn describe_directory(directory: &str) -> Option<String> {
     let mut parts = directory.strip_prefix("/registry/")?.split('/');

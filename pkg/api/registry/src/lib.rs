@@ -50,7 +50,7 @@ pub use call::{
 };
 pub use delete::DeleteOutcome;
 pub use forms::current as current_form;
-pub use keys::{SECRETS as SECRET_KEYS, describe_directory, split as split_key, urgency};
+pub use keys::{SECRETS as SECRET_KEYS, describe_directory, expires, split as split_key, urgency};
 pub use list::{ListError, ListPage, ListQuery, ResourceVersionMatch};
 pub use managed::{ApplyRequest, Check};
 pub use pods::set_condition;

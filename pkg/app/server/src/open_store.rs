@@ -61,7 +61,8 @@ pub async fn open(
     config.join = joining.is_some();
     config.non_voting = options.member.non_voting;
     let data_dir = options.common.data_dir.clone();
-    config.keep_state = Some(KeepState(Arc::new(move |state| keep_state(&data_dir, state))));
+    let save = Arc::new(move |state| keep_state(&data_dir, state));
+    config.keep_state = Some(KeepState { save, expires: registry::expires });
     config.timing = options.store.timing()?;
     config.version = store_report::version();
     config.quota_bytes = options.store.store_quota;
@@ -96,10 +97,12 @@ pub async fn open(
 /// Saves a state that the leader's is about to replace.
 fn keep_state(data_dir: &Path, state: backup::restore::StoreState) -> std::io::Result<()> {
     let saved = backup::replaced::save_state(data_dir, state, SystemClock.wall().as_secs());
-    let saved = saved.map_err(std::io::Error::other)?;
-    tracing::warn!(
-        "this server takes the leader's store, and cannot tell whether that has all of its own writes; {saved}"
-    );
+    let saved = saved.map_err(std::io::Error::other).inspect_err(|error| {
+        if client::should_log(&data_dir) {
+            tracing::error!(%error, "this server cannot follow the leader until it has saved its own store");
+        }
+    })?;
+    tracing::warn!("the leader may lack the last writes of this server; {saved}");
     Ok(())
 }
 

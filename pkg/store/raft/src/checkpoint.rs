@@ -54,7 +54,7 @@ pub(crate) struct CheckpointMeta {
 
 impl CheckpointMeta {
     pub(crate) fn encode(&self) -> io::Result<Vec<u8>> {
-        postcard::to_vec(&(self, &self.marks)).map_err(io::Error::other)
+        postcard::to_vec(&(self, &self.marks, &self.marks.digests)).map_err(io::Error::other)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> io::Result<Self> {
@@ -62,7 +62,10 @@ impl CheckpointMeta {
         if rest.is_empty() {
             return Ok(meta);
         }
-        Ok(Self { marks: postcard::from_bytes(rest).map_err(io::Error::other)?, ..meta })
+        let (mut marks, rest): (Marks, _) = postcard::take_from_bytes(rest).map_err(io::Error::other)?;
+        // Without digests, a member only saves a state that it would not have to.
+        marks.digests = postcard::from_bytes(rest).unwrap_or_default();
+        Ok(Self { marks, ..meta })
     }
 }
 

@@ -10,9 +10,14 @@ use crate::peer::PeerConfig;
 use crate::quota::{Urgency, UrgencyOf};
 use crate::timing::Timing;
 
-/// Saves a state elsewhere, and blocks until it is on the disk.
+/// How a member saves a state whose writes the leader may lack.
 #[derive(Clone)]
-pub struct KeepState(pub Arc<dyn Fn(mvcc::Snapshot) -> std::io::Result<()> + Send + Sync>);
+pub struct KeepState {
+    /// Blocks until the state is on the disk.
+    pub save: Arc<dyn Fn(mvcc::Snapshot) -> std::io::Result<()> + Send + Sync>,
+    /// Whether a key is one that expires anyway, so that a lost write to it is not worth a copy.
+    pub expires: fn(&[u8]) -> bool,
+}
 
 impl std::fmt::Debug for KeepState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -31,7 +36,7 @@ pub struct Config {
     pub join: bool,
     /// This member wants no vote. One that has a vote already keeps it.
     pub non_voting: bool,
-    /// Gets this member's state before the leader's replaces it, unless the leader's is proven to continue it.
+    /// Gets this member's state before a leader replaces writes that may have been confirmed.
     pub keep_state: Option<KeepState>,
     /// How much history the store keeps.
     pub limits: mvcc::HistoryLimits,

@@ -17,13 +17,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::address_hints::AddressHints;
 use crate::batch::{self, Answer, MarkDuty, ProposalBatches};
-use crate::config::{Config, KeepState};
+use crate::config::Config;
 use crate::copies::CopyFindings;
 use crate::errors::{ProposeError, not_sent};
 use crate::forks::ForkWatch;
 use crate::forks::plan::VoterSet;
 use crate::identity::MemberIdentity;
 use crate::integrity_state::IntegrityState;
+use crate::keeping::StateKeeper;
 use crate::log::LogStore;
 use crate::machine::StateMachine;
 use crate::packet_loss::PacketLoss;
@@ -56,7 +57,7 @@ pub(crate) struct MemberCore {
     pub(crate) copies: Arc<CopyFindings>,
     batches: Arc<ProposalBatches>,
     pub(crate) mark_duty: Arc<MarkDuty>,
-    pub(crate) keep_state: Option<KeepState>,
+    pub(crate) keeper: Option<Arc<StateKeeper>>,
     /// In units of [`PERMIT_BYTES`].
     pub(crate) proposals: Arc<Semaphore>,
     proposals_max: u32,
@@ -120,6 +121,7 @@ impl MemberCore {
             hints: AddressHints::default(),
             copies: config.peers.as_ref().map(|peers| peers.copies.clone()).unwrap_or_default(),
             role_changes: crate::role_changes::follow(&raft),
+            keeper: config.keep_state.clone().map(|keep| StateKeeper::new(keep, machine.clone(), log.clone())),
             raft,
             machine,
             log,
@@ -127,7 +129,6 @@ impl MemberCore {
             links,
             batches: Arc::default(),
             mark_duty: Arc::default(),
-            keep_state: config.keep_state.clone(),
             proposals: Arc::new(Semaphore::new(config.proposals_bytes_max as usize / PERMIT_BYTES)),
             proposals_max: config.proposals_bytes_max / PERMIT_BYTES as u32,
             timeout: config.proposal_timeout,

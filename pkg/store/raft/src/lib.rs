@@ -62,6 +62,7 @@ mod history;
 mod identity;
 mod integrity;
 mod integrity_state;
+mod keeping;
 mod leadership;
 mod limits;
 mod log;

@@ -132,26 +132,22 @@ impl StateMachine {
     pub(crate) fn read_marks(&self, entries: &[Entry]) {
         let mut state = self.shared.state.lock();
         for entry in entries {
-            state.marks.advance(entry.index(), transaction_of(entry).as_ref());
+            state.marks.read(entry);
         }
     }
 
     /// The state that this member would have with all of its log, also with entries that it does not know to be committed.
     /// Blocks on the disk.
-    pub(crate) fn with_whole_log(&self, log: &LogStore) -> io::Result<MarkedState> {
-        let Snapshot { meta, snapshot: MarkedState { state, mut marks } } = self.newest();
+    pub(crate) fn with_whole_log(&self, log: &LogStore) -> io::Result<mvcc::Snapshot> {
+        let Snapshot { meta, snapshot } = self.newest();
         let store = Store::new(mvcc::HistoryLimits::default());
-        store.restore_snapshot(&state);
+        store.restore_snapshot(&snapshot.state);
         log.visit(meta.last_log_id, log.last_log_id(), |entries| {
-            for entry in entries {
-                let transaction = transaction_of(entry);
-                marks.advance(entry.index(), transaction.as_ref());
-                if let Some(transaction) = transaction {
-                    store.apply(&transaction, Instant::now());
-                }
+            for transaction in entries.iter().filter_map(transaction_of) {
+                store.apply(&transaction, Instant::now());
             }
         })?;
-        Ok(MarkedState { state: store.snapshot(), marks })
+        Ok(store.snapshot())
     }
 
     fn newest(&self) -> Snapshot {
@@ -323,10 +319,7 @@ impl StateMachine {
             EntryPayload::Blank => ApplyResponse::Nothing,
             EntryPayload::Normal(command) => {
                 let outcome = match Transaction::decode(command.0.clone()) {
-                    Ok(transaction) => {
-                        state.marks.advance(entry.index(), Some(&transaction));
-                        self.shared.store.apply(&transaction, Instant::now())
-                    }
+                    Ok(transaction) => self.shared.store.apply(&transaction, Instant::now()),
                     Err(malformed) => TransactionOutcome::Malformed(malformed),
                 };
                 state.note(&outcome, command.0.len());
@@ -337,7 +330,7 @@ impl StateMachine {
                 ApplyResponse::Nothing
             }
         };
-        state.marks.advance(entry.index(), None);
+        state.marks.read(entry);
         response
     }
 
@@ -347,7 +340,7 @@ impl StateMachine {
     }
 }
 
-fn transaction_of(entry: &Entry) -> Option<Transaction> {
+pub(crate) fn transaction_of(entry: &Entry) -> Option<Transaction> {
     let EntryPayload::Normal(command) = &entry.payload else { return None };
     Transaction::decode(command.0.clone()).ok()
 }

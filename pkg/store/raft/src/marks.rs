@@ -3,20 +3,33 @@
 //! A leader puts a mark before its first write, and each mark begins a timeline. A member with an older disk cannot repeat the
 //! marks that it has lost, and its own ones stand where the others have something else.
 //!
+//! A virtual machine that returns with its memory writes before it knows that it needs a mark. So the entries before each mark
+//! have digests, which a member must match to prove that it only lags.
+//!
 //! A mark is a transaction without operations, so it changes neither the state nor the revision.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use component_base::clock::{Clock as _, SystemClock};
 use mvcc::{Precondition, Transaction};
+use openraft::EntryPayload;
+use openraft::entry::RaftEntry as _;
 use serde::{Deserialize, Serialize};
 use timeline::{Ancestor, Relation, Timeline, TimelineId};
 
 use crate::directory::unlikely_twice;
+use crate::types::Entry;
 
 /// The key in the precondition of a mark has this prefix, and then the random number.
 const PREFIX: &[u8] = b"\0mark";
 /// A member that has missed more marks than this cannot be placed.
 const MARKS_MAX: usize = 256;
+/// A leader writes fewer entries than this between the loss of a member and its mark, unless it is very busy.
+const DIGESTS_PER_MARK: u64 = 256;
+const DIGESTS_MAX: usize = 4096;
+/// Longer entries need not be decoded to see that they are no mark.
+const MARK_BYTES_MAX: usize = 32;
 
 /// An encoded transaction that is a new mark.
 pub(crate) fn new_mark() -> Bytes {
@@ -39,18 +52,56 @@ pub(crate) struct Marks {
     list: Vec<Mark>,
     /// The index up to which the log was read.
     position: u64,
+    /// By index, a checksum of all entries since the mark before. Only checkpoints and whole states carry them.
+    #[serde(skip)]
+    pub(crate) digests: BTreeMap<u64, u32>,
 }
 
 impl Marks {
-    /// Reads the next entry, which has this transaction if it has any. An entry that was read before changes nothing.
-    pub(crate) fn advance(&mut self, index: u64, transaction: Option<&Transaction>) {
+    /// Reads the next entry. An entry that was read before changes nothing.
+    pub(crate) fn read(&mut self, entry: &Entry) {
+        match &entry.payload {
+            EntryPayload::Normal(command) => self.advance(entry.index(), &command.0),
+            _ => self.advance(entry.index(), &Bytes::new()),
+        }
+    }
+
+    fn advance(&mut self, index: u64, transaction: &Bytes) {
         if index <= self.position {
             return;
         }
+        let mut digest = self.digest_at(self.position).unwrap_or_default();
         self.position = index;
-        if let Some(id) = transaction.and_then(id_of) {
+        if let Some(id) = id_of(transaction) {
             self.list.push(Mark { index, id });
             self.list.drain(..self.list.len().saturating_sub(MARKS_MAX));
+            digest = 0;
+        }
+
+        let mut hasher = crc32fast::Hasher::new_with_initial(digest);
+        hasher.update(transaction);
+        self.digests.insert(index, hasher.finalize());
+        let oldest = index.saturating_sub(DIGESTS_PER_MARK);
+        if self.list.last().is_none_or(|mark| mark.index <= oldest) {
+            self.digests.remove(&oldest);
+        }
+        if self.digests.len() > DIGESTS_MAX {
+            self.digests.pop_first();
+        }
+    }
+
+    fn digest_at(&self, index: u64) -> Option<u32> {
+        self.digests.get(&index).copied()
+    }
+
+    /// Whether the leader's state is proven to lose no write of this log.
+    pub(crate) fn is_continued_by(&self, leader: &Self) -> bool {
+        match self.compare(leader) {
+            Relation::Forked | Relation::Unrelated => false,
+            Relation::Behind if self.list.last() != leader.list.last() => {
+                leader.digest_at(self.position).is_some_and(|digest| Some(digest) == self.digest_at(self.position))
+            }
+            _ => true,
         }
     }
 
@@ -66,7 +117,8 @@ impl Marks {
     }
 }
 
-fn id_of(transaction: &Transaction) -> Option<u64> {
+fn id_of(encoded: &Bytes) -> Option<u64> {
+    let transaction = (encoded.len() <= MARK_BYTES_MAX).then(|| Transaction::decode(encoded.clone()))?.ok()?;
     let ([Precondition::Absent { key }], []) = (&transaction.preconditions[..], &transaction.operations[..]) else {
         return None;
     };
@@ -77,12 +129,12 @@ fn id_of(transaction: &Transaction) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The marks after further entries: `m` is a mark, and `w` any other entry.
+    /// The marks after further entries: `m` is a mark, and another letter the content of an entry.
     fn after(marks: &Marks, entries: &str) -> Marks {
         let mut marks = marks.clone();
         for entry in entries.chars() {
-            let mark = (entry == 'm').then(|| Transaction::decode(new_mark()).unwrap());
-            marks.advance(marks.position + 1, mark.as_ref());
+            let transaction = if entry == 'm' { new_mark() } else { entry.to_string().into() };
+            marks.advance(marks.position + 1, &transaction);
         }
         marks
     }
@@ -95,6 +147,17 @@ mod tests {
         for original in ["w", "mw", "wwmw"] {
             assert_eq!(after(&image, original).compare(&restored), Relation::Forked, "{original}");
         }
+    }
+
+    #[test]
+    fn writes_before_a_late_mark_prove_no_lag() {
+        let image = after(&Marks::default(), "mww");
+        let leader = after(&image, &format!("abcm{}", "w".repeat(10_000)));
+        for (entries, is_continued) in [("", true), ("ab", true), ("abc", true), ("x", false), ("xbc", false)] {
+            assert_eq!(after(&image, entries).is_continued_by(&leader), is_continued, "{entries}");
+        }
+        assert!(leader.digests.len() < 2 * DIGESTS_PER_MARK as usize);
+        assert!(!image.is_continued_by(&after(&image, &format!("{}m", "w".repeat(300)))));
     }
 
     #[test]

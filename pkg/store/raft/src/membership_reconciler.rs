@@ -65,6 +65,9 @@ pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, pati
             let mut since = state.core.leads_since.lock();
             *since = if leads { since.or_else(|| Some(Instant::now())) } else { None };
         }
+        if let Some((keeper, term)) = state.core.keeper.as_ref().zip(state.core.role().leads_in) {
+            keeper.note_leading(term);
+        }
         state.look_for_itself();
         if leads {
             state.tend().await;

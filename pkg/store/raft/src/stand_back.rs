@@ -4,19 +4,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use component_base::task::spawn_blocking;
 use component_base::version::git_version;
 use futures::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
-use timeline::Relation;
 use tokio::time::{sleep, timeout};
 
-use crate::config::KeepState;
 use crate::core::MemberCore;
 use crate::forks::OutdatedServer;
 use crate::forks::plan::{Difference, LogPosition, Proof, Role, proof};
-use crate::marks::Marks;
 use crate::peer::{PeerLink, proto, wire};
 use crate::verdict::Verdict;
 
@@ -48,7 +44,7 @@ pub(crate) async fn keep_judging(core: Arc<MemberCore>) {
 }
 
 impl MemberCore {
-    fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         Role {
@@ -145,18 +141,6 @@ impl MemberCore {
             *id == member && proof(&role, &position.voters, difference) != Proof::None
         };
         self.identity.verdict().is_some() || self.forks.differences().iter().any(proves)
-    }
-
-    /// Saves this member's state, unless the leader's state with these marks is proven to have all its writes.
-    pub(crate) async fn keep_state_in_doubt(&self, of_leader: Marks) -> io::Result<()> {
-        let Some(KeepState(keep)) = self.keep_state.clone() else { return Ok(()) };
-        let (machine, log) = (self.machine.clone(), self.log.clone());
-        let keeping = spawn_blocking(move || {
-            let own = machine.with_whole_log(&log)?;
-            let is_in_doubt = matches!(own.marks.compare(&of_leader), Relation::Forked | Relation::Unrelated);
-            if is_in_doubt && !own.state.is_empty() { keep(own.state) } else { Ok(()) }
-        });
-        keeping.await?
     }
 
     /// The members that stand back, as long as they are members.

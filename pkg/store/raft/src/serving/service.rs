@@ -12,6 +12,7 @@ use component_base::task::spawn;
 use futures::stream::FuturesOrdered;
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
 use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
@@ -22,8 +23,7 @@ use crate::members::MembershipChange;
 use crate::peer::proto::peer_server::Peer;
 use crate::peer::snapshot::{IncomingSnapshot, KEEP};
 use crate::peer::{CLUSTER, COPY, FROM, LISTED, Member, REMOVED, REPLACED, TO, proto, wire};
-use crate::types::LogId;
-use crate::types::PeerNode;
+use crate::types::{LogId, PeerNode, TypeConfig};
 
 /// A transfer of the state ends if its sender is silent for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -148,8 +148,9 @@ impl PeerService {
             };
             let taken = receiving.take(&message).map_err(|error| Status::data_loss(error.to_string()))?;
             if let Some((vote, snapshot)) = taken {
-                let keeping = self.core.keep_state_in_doubt(snapshot.snapshot.marks.clone());
-                keeping.await.map_err(|error| Status::unavailable(format!("cannot save the old state: {error}")))?;
+                if let Some(keeper) = self.core.keeper.clone() {
+                    keeper.before_state(snapshot.snapshot.marks.clone()).await.map_err(unsaved)?;
+                }
                 let installing = self.core.raft.install_full_snapshot(vote, snapshot);
                 let installed = installing.await.map_err(|error| Status::unavailable(error.to_string()))?;
                 return Ok(wire::vote(&installed.vote));
@@ -203,6 +204,25 @@ impl PeerService {
     }
 }
 
+/// Reads a leader's next message, and returns when Raft may have it.
+async fn read_append(
+    core: Arc<MemberCore>,
+    message: Result<proto::AppendRequest, Status>,
+) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+    let request = wire::read_append_request(message?)?;
+    if request.vote.leader_id.term >= core.vote().leader_id.term {
+        core.silence.end();
+    }
+    if let Some(keeper) = &core.keeper {
+        keeper.before_append(&request).await.map_err(unsaved)?;
+    }
+    Ok(request)
+}
+
+fn unsaved(error: io::Error) -> Status {
+    Status::unavailable(format!("cannot save the old state: {error}"))
+}
+
 /// A number in the metadata of a request.
 fn number<T>(request: &Request<T>, key: &str) -> Result<u64, Status> {
     let text = request.metadata().get(key).and_then(|value| value.to_str().ok());
@@ -243,21 +263,13 @@ impl Peer for PeerService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.admit(&request, PeerRequestKind::Following)?;
         // An unreadable message ends the stream, like a broken connection.
-        let requests = request.into_inner().map(|message| {
-            let message = message.map_err(|status| io::Error::other(status.to_string()))?;
-            wire::read_append_request(message).map_err(io::Error::other)
-        });
+        let core = self.core.clone();
+        let requests = request.into_inner().then(move |message| read_append(core.clone(), message));
         let requests = requests.scan((), |(), request| {
             if let Err(error) = &request {
                 tracing::debug!(%error, "a leader's stream broke");
             }
             std::future::ready(request.ok())
-        });
-        let core = self.core.clone();
-        let requests = requests.inspect(move |request| {
-            if request.vote.leader_id.term >= core.vote().leader_id.term {
-                core.silence.end();
-            }
         });
         let replies = self.core.raft.stream_append(requests).map(|result| match result {
             Ok(result) => Ok(wire::append_reply(&result)),

@@ -145,16 +145,54 @@ async fn only_a_member_that_cannot_be_placed_keeps_its_state_before_it_takes_the
         }
         outgrow_log(&cluster, 1, "/later").await;
 
-        let kept = Arc::new(Mutex::new(Vec::new()));
-        let states = kept.clone();
-        let keep = move |state: mvcc::Snapshot| {
-            states.lock().push((state.get(b"/early/1").is_some(), state.get(b"/later/0").is_some()));
-            Ok(())
-        };
-        (cluster.config.keep_state, cluster.config.non_voting) = (Some(KeepState(Arc::new(keep))), true);
+        let kept = keep_states(&mut cluster, ["/early/1", "/later/0"]);
+        cluster.config.non_voting = true;
         let returned = cluster.start(2).await;
         eventually("it has the leader's state", || returned.store().get(b"/later/0").is_some()).await;
-        assert_eq!(*kept.lock(), Vec::from_iter(is_kept.then_some((true, false))));
+        assert_eq!(*kept.lock(), Vec::from_iter(is_kept.then_some([true, false])));
+        cluster.stop().await;
+    }
+}
+
+/// For each state that a member started from now on saves, whether it has these keys.
+fn keep_states(cluster: &mut Cluster, keys: [&'static str; 2]) -> Arc<Mutex<Vec<[bool; 2]>>> {
+    let kept = Arc::new(Mutex::new(Vec::new()));
+    let states = kept.clone();
+    let save = move |state: mvcc::Snapshot| {
+        states.lock().push(keys.map(|key| state.get(key.as_bytes()).is_some()));
+        Ok(())
+    };
+    cluster.config.keep_state = Some(KeepState { save: Arc::new(save), expires: |key| key == b"/lease" });
+    kept
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cut_off_write_is_saved_if_it_may_have_been_confirmed() {
+    // After a loss of power, the leader cannot know that the others never had its last entry.
+    for (key, loses_power, is_kept) in [("/last", true, true), ("/last", false, false), ("/lease", true, false)] {
+        let mut cluster = cluster();
+        let kept = keep_states(&mut cluster, [key, "/after"]);
+        cluster.grow_to(3).await;
+        cluster.write(1, "/early").await;
+        cluster.settle().await;
+
+        let leader = cluster.nodes[&1].clone();
+        let end = leader.core().log.flushed();
+        cluster.net.split(&[1], &[2, 3]);
+        let transaction = create(key, 10);
+        tokio::select! {
+            _ = change(&leader, &transaction) => panic!("the leader has no quorum"),
+            () = eventually("the entry is on its disk", || leader.core().log.flushed() > end) => {}
+        }
+        if loses_power {
+            cut_power(&mut cluster, 1).await;
+        }
+        cluster.write(2, "/after").await;
+        cluster.net.heal();
+        let first = if loses_power { cluster.start(1).await } else { leader };
+
+        eventually("it follows the new leader", || first.store().get(b"/after").is_some()).await;
+        assert_eq!(*kept.lock(), Vec::from_iter(is_kept.then_some([true, false])), "{key} {loses_power}");
         cluster.stop().await;
     }
 }
