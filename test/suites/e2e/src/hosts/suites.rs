@@ -136,6 +136,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("the_guide_to_storage_is_followed", manual::storage::followed),
     ("the_guide_to_leaving_k3s_is_followed", manual::from_k3s::followed),
     ("the_guide_to_automation_is_followed", manual::automation::followed),
+    ("the_guide_to_automation_boots_servers", manual::automation::servers_boot),
     ("the_guide_to_two_machines_is_followed", manual::two_machines::followed),
     ("the_guide_to_cluster_is_followed", manual::cluster::followed),
     ("the_guide_to_patching_is_followed", manual::patching::followed),

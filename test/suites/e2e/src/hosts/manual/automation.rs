@@ -17,6 +17,8 @@ use crate::kubectl::eventually;
 
 const PAGE: &str = "docs/automation.md";
 const RUN: &str = "4. Run it";
+const SERVERS: &str = "Boot servers";
+const USER_DATA: &str = "2. Write the user data";
 
 /// The hosts' sshd has no SFTP.
 const ANSIBLE_CONFIG: &str = "
@@ -32,6 +34,13 @@ pipelining = true
 /// `test/suites/e2e/run` has unpacked the package. It gets no network.
 const CLOUD_INIT: &str = r#"#!/bin/sh
 PYTHONPATH=ROOT/usr/lib/python3/dist-packages exec unshare --net ROOT/usr/bin/cloud-init "$@"
+"#;
+
+/// The hosts' sshd does not give root its usual PATH.
+const SSH: &str = r#"#!/bin/sh
+host=$1
+shift
+exec /usr/bin/ssh -F WORK/ssh_config "$host" 'PATH=/usr/local/sbin:/usr/sbin:$PATH;' "$@"
 "#;
 
 const FIRST_BOOT: &str = r#"#!/usr/bin/python3
@@ -68,7 +77,7 @@ pub fn followed() -> anyhow::Result<()> {
             notes::until_served(&hosts[0])
         })?;
         page.run(&laptop, "Without either tool", 0)?;
-        manual.finish(&[PAGE])
+        page.finish_sections(|heading| heading != SERVERS)
     })
 }
 
@@ -106,23 +115,71 @@ fn change(page: &Page, laptop: &Host, server: &Host) -> anyhow::Result<()> {
     eventually(|| server.coracle("status --strict")).map(drop)
 }
 
-fn boot_agent(page: &Page, laptop: &Host, server: &Host, archive: &str) -> anyhow::Result<Host> {
+/// The first server has only `vip`, and a further one gets its token over SSH.
+pub fn servers_boot() -> anyhow::Result<()> {
+    if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
+        testkit::skip("all, since the stand-in for systemd needs control groups of version 1");
+        return Ok(());
+    }
+
+    let checksum = installing::pack(&work_dir().join("dist"))?;
+    let archive = checksum.split_whitespace().last().context("the checksum names the archive")?;
+    let laptop = machine("laptop", 20)?;
+    let page = Page::new(&Manual::read()?, PAGE);
+    explained(hosts(3, 0)?, |hosts| {
+        hosts.iter().try_for_each(prepare)?;
+        let _logins = sshd::start(hosts)?;
+        let (_web, page) = serve(&page, &laptop, archive)?;
+        let first = page.with("      token: TOKEN\n", "").with("install.sh agent", "install.sh server");
+        let further = first.with("    ./install.sh server\n", "");
+        step("the first server creates the cluster", || {
+            first.with("server: https://", "vip: ").with(":6443\n", "\n").run(&laptop, USER_DATA, 0)?;
+            boot(&hosts[0], &laptop)
+        })?;
+
+        further.run(&laptop, USER_DATA, 0)?;
+        laptop.stand_in("ssh", &SSH.replace("WORK", &work_dir().to_string_lossy()))?;
+        for host in &hosts[1..] {
+            step("a further server joins", || {
+                boot(host, &laptop)?;
+                page.with("FIRST_SERVER", &hosts[0].address).with("NEW", &host.address).run(&laptop, SERVERS, 0)
+            })?;
+        }
+        wait_nodes(&hosts[0].kubectl()?, hosts, 3)?;
+        eventually(|| {
+            let status = hosts[2].coracle("status")?;
+            ensure!(status.contains("Any one server may be stopped"), "{status}");
+            Ok(())
+        })
+    })
+}
+
+/// Serves the archive, and returns the page with its address and checksum.
+fn serve(page: &Page, laptop: &Host, archive: &str) -> anyhow::Result<(Outside, Page)> {
     let mut web = Command::new("python3");
     web.args(["-m", "http.server", "--bind", GATEWAY, "8000"]).current_dir(work_dir().join("dist"));
-    let _web = Outside::start("downloads", &mut web)?;
+    let web = Outside::start("downloads", &mut web)?;
     let url = format!("http://{GATEWAY}:8000/{archive}");
     eventually(|| laptop.run(&format!("curl -fsSI {url}")))?;
 
     let checksum = page.run(laptop, "1. Serve the archive", 0)?;
-    let page = page.with_token(&server.coracle("token create --ttl 1h")?);
-    page.with("ARCHIVE_URL", &url).with("CHECKSUM", &checksum).run(laptop, "2. Write the user data", 0)?;
+    Ok((web, page.with("ARCHIVE_URL", &url).with("CHECKSUM", &checksum)))
+}
+
+fn boot(host: &Host, laptop: &Host) -> anyhow::Result<()> {
+    host.stand_in("first-boot", FIRST_BOOT)?;
+    host.run(&format!("first-boot {}", laptop.path(HOME).join("user-data").display())).map(drop)
+}
+
+fn boot_agent(page: &Page, laptop: &Host, server: &Host, archive: &str) -> anyhow::Result<Host> {
+    let (_web, page) = serve(page, laptop, archive)?;
+    page.with_token(&server.coracle("token create --ttl 1h")?).run(laptop, USER_DATA, 0)?;
     let unpacked = repository().join("build/unpacked/cloud-init");
     laptop.stand_in("cloud-init", &CLOUD_INIT.replace("ROOT", &unpacked.to_string_lossy()))?;
     page.run(laptop, "3. Check it and boot", 0)?;
 
     let agent = machine("agent-2", 12)?;
     prepare(&agent)?;
-    agent.stand_in("first-boot", FIRST_BOOT)?;
-    agent.run(&format!("first-boot {}", laptop.path(HOME).join("user-data").display()))?;
+    boot(&agent, laptop)?;
     Ok(agent)
 }
