@@ -29,6 +29,14 @@ pub enum SetMembers {
 }
 
 impl SetMembers {
+    /// The name of the set with this number.
+    pub fn name(&self, number: u64) -> String {
+        match self {
+            Self::Pods(_) => format!("pods-{number}"),
+            Self::Ports(..) => format!("ports-{number}"),
+        }
+    }
+
     fn text(&self) -> String {
         match self {
             Self::Pods(peer) => peer.text(),
@@ -78,11 +86,11 @@ pub struct Compiler {
     names: NftNames,
 }
 
-/// The result: chains, sets without their elements, and the members of each set.
+/// The result: chains, sets without their elements, and the members of each set by its number.
 #[derive(Debug, Default)]
 pub struct CompiledRuleset {
     pub contents: Contents,
-    pub members: BTreeMap<String, SetMembers>,
+    pub members: BTreeMap<u64, SetMembers>,
     pub isolated: IsolatedPods,
 }
 
@@ -271,13 +279,10 @@ impl Compiler {
 
     /// Returns the set with these members, which all policies share.
     fn set(&mut self, members: SetMembers, compiled: &mut CompiledRuleset) -> String {
-        let kind = match members {
-            SetMembers::Pods(_) => "pods",
-            SetMembers::Ports(..) => "ports",
-        };
-        let name = format!("{kind}-{}", self.names.number(&members.text()));
+        let number = self.names.number(&members.text());
+        let name = members.name(number);
         compiled.contents.sets.entry(name.clone()).or_insert_with(|| members.declaration(self.family));
-        compiled.members.entry(name.clone()).or_insert(members);
+        compiled.members.entry(number).or_insert(members);
         name
     }
 }

@@ -9,7 +9,7 @@ use component_helpers::namespaces::Namespace;
 use families::Family;
 
 use crate::cluster_policy::ClusterPolicy;
-use crate::compile::{Contents, IsolatedAddress, SetMembers};
+use crate::compile::{IsolatedAddress, SetMembers};
 use crate::policy::{PeerPods, Policy};
 use crate::stand_ins;
 use crate::types::{Labels, Pod};
@@ -33,6 +33,13 @@ impl PodEntry {
         let both = self.listed.iter().chain(announced);
         both.flat_map(|pod| pod.addresses()).collect()
     }
+}
+
+/// What an address adds to the set with this number. In a set of pods, the port is 0.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct SetElement {
+    pub set: u64,
+    pub port: u16,
 }
 
 #[derive(Debug, Default)]
@@ -88,30 +95,30 @@ impl ClusterObjects {
         self.absent_controllers.iter().any(|controller| stand_ins::is_named_by(*controller, peer, labels(*controller)))
     }
 
-    /// The elements of an address in sets with these members.
-    pub fn elements_of(&self, address: IpAddr, sets: &BTreeMap<String, SetMembers>) -> Contents {
-        let mut elements = Contents::default();
+    /// The elements of an address in sets with these members, in order.
+    pub fn elements_of(&self, address: IpAddr, sets: &BTreeMap<u64, SetMembers>) -> Vec<SetElement> {
+        let mut elements = Vec::new();
         let uids = self.by_address.get(&address).into_iter().flatten();
         for pod in uids.filter_map(|uid| self.pods.get(uid)?.pod()) {
             let namespace = &pod.metadata.namespace;
-            for (set, members) in sets {
+            let namespace_labels = self.labels_of(namespace);
+            for (&set, members) in sets {
                 match members {
                     SetMembers::Pods(peer) => {
-                        if peer.matches(namespace, self.labels_of(namespace), &pod.metadata.labels)
+                        if peer.matches(namespace, namespace_labels, &pod.metadata.labels)
                             || (pod.is_gateway() && self.names_absent_controller(peer))
                         {
-                            elements.insert(set.clone(), address.to_string(), String::new());
+                            elements.push(SetElement { set, port: 0 });
                         }
                     }
                     SetMembers::Ports(protocol, name) => {
-                        for port in pod.ports(name, *protocol) {
-                            let key = format!("{address} . {} . {port}", protocol.as_str());
-                            elements.insert(set.clone(), key, String::new());
-                        }
+                        elements.extend(pod.ports(name, *protocol).map(|port| SetElement { set, port }));
                     }
                 }
             }
         }
+        elements.sort_unstable();
+        elements.dedup();
         elements
     }
 }

@@ -81,11 +81,16 @@ impl PeerPods {
     }
 
     pub fn matches(&self, namespace: &str, namespace_labels: Option<&Labels>, pod: &Labels) -> bool {
-        let is_included = match &self.namespaces {
-            PeerNamespaces::One(name) => name == namespace,
-            PeerNamespaces::Selected(selector) => namespace_labels.is_some_and(|labels| matches(selector, labels)),
-        };
-        is_included && matches(&self.pods, pod)
+        self.namespaces.include(namespace, namespace_labels) && matches(&self.pods, pod)
+    }
+}
+
+impl PeerNamespaces {
+    pub fn include(&self, namespace: &str, labels: Option<&Labels>) -> bool {
+        match self {
+            Self::One(name) => name == namespace,
+            Self::Selected(selector) => labels.is_some_and(|labels| matches(selector, labels)),
+        }
     }
 }
 

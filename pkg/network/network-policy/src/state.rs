@@ -1,7 +1,7 @@
 //! The known pods, namespaces and policies, and the rules that follow from them for this node.
 //!
 //! A changed pod costs one comparison with each peer selector in use, however many pods there are. Only a policy that
-//! needs new sets looks at all pods.
+//! needs a new set looks at all pods, and only for that set.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -15,6 +15,7 @@ use crate::broadcasts::IsolatedPods;
 use crate::cluster_policy::ClusterPolicy;
 use crate::objects::{ClusterObjects, PodEntry};
 use crate::policy::Policy;
+use crate::stand_ins;
 use crate::table::NftTable;
 use crate::types::Pod;
 
@@ -112,7 +113,8 @@ impl EnforcerState {
     }
 
     pub fn set_namespace(&mut self, name: &str, namespace: Option<Arc<Namespace>>) {
-        let is_same = self.objects.labels_of(name) == namespace.as_ref().map(|namespace| &namespace.metadata.labels);
+        let labels = [self.objects.labels_of(name), namespace.as_ref().map(|namespace| &namespace.metadata.labels)];
+        let (is_same, moves_pods) = (labels[0] == labels[1], self.tables.iter().any(|table| table.tells_apart(labels)));
         match namespace {
             Some(namespace) => self.objects.namespaces.insert(name.to_owned(), namespace),
             None => self.objects.namespaces.remove(name),
@@ -120,12 +122,13 @@ impl EnforcerState {
         if is_same {
             return;
         }
-        // Rare, so it may look at all pods.
-        let is_inside =
-            |known: &&PodEntry| known.pod().is_some_and(|pod| pod.metadata.namespace == name || pod.is_gateway());
-        let pods = self.objects.pods.values().filter(is_inside);
-        let addresses: Vec<IpAddr> = pods.flat_map(PodEntry::addresses).collect();
-        self.mark_changed(addresses);
+        let controllers = &self.objects.absent_controllers;
+        if moves_pods || controllers.iter().any(|controller| stand_ins::namespace_of(*controller) == name) {
+            let is_inside =
+                |known: &&PodEntry| known.pod().is_some_and(|pod| pod.metadata.namespace == name || pod.is_gateway());
+            let pods = self.objects.pods.values().filter(is_inside);
+            self.mark_changed(pods.flat_map(PodEntry::addresses).collect::<Vec<_>>());
+        }
         // They select pods by the labels of namespaces.
         if !self.objects.cluster_policies.is_empty() {
             self.mark_policies();

@@ -9,8 +9,10 @@ use std::net::{IpAddr, SocketAddr};
 use families::Family;
 
 use crate::broadcasts::IsolatedPods;
-use crate::compile::{CompiledRuleset, Compiler, Contents};
-use crate::objects::ClusterObjects;
+use crate::compile::{CompiledRuleset, Compiler, Contents, SetMembers};
+use crate::objects::{ClusterObjects, SetElement};
+use crate::policy::PeerNamespaces;
+use crate::types::Labels;
 
 /// Accepts what IPv6 needs on every link. Where the kernel filters bridged packets too, those between pods of one node pass
 /// our chains. The hop limit and the scope of the address tell them from routed ones.
@@ -26,8 +28,8 @@ pub struct NftTable {
     dns: Option<SocketAddr>,
     compiler: Compiler,
     compiled: CompiledRuleset,
-    /// The elements that each address has in the sets.
-    elements: HashMap<IpAddr, Contents>,
+    /// The elements that each address has in the sets, in order.
+    elements: HashMap<IpAddr, Vec<SetElement>>,
     /// Whether the kernel has the current contents, apart from the changes below.
     pub is_applied: bool,
     pub must_compile: bool,
@@ -58,37 +60,76 @@ impl NftTable {
         self.elements.keys()
     }
 
+    /// Whether a set would take the pods of a namespace with these labels, but not with those, or the other way round.
+    pub fn tells_apart(&self, labels: [Option<&Labels>; 2]) -> bool {
+        self.compiled.members.values().any(|members| {
+            let SetMembers::Pods(peer) = members else { return false };
+            matches!(peer.namespaces, PeerNamespaces::Selected(_))
+                && peer.namespaces.include("", labels[0]) != peer.namespaces.include("", labels[1])
+        })
+    }
+
     /// Returns the script with all changes since the last call, or `None` if there are none.
     pub fn take_script(&mut self, objects: &ClusterObjects) -> Option<String> {
-        let mut old = Contents::default();
-        let mut new = Contents::default();
+        let (mut old, mut new) = Default::default();
         if std::mem::take(&mut self.must_compile) {
-            let compiled = self.compiler.compile(&objects.isolated(self.family));
-            if !compiled.members.keys().eq(self.compiled.members.keys()) {
-                let known = objects.by_address.keys().copied();
-                self.changed.extend(known.filter(|address| self.family.includes(*address)));
-                self.changed.extend(self.elements.keys().copied());
-            }
-            old.merge(&self.compiled.contents);
-            new.merge(&compiled.contents);
-            self.compiled = compiled;
+            (old, new) = self.compile(objects);
         }
         for address in std::mem::take(&mut self.changed) {
             let elements = objects.elements_of(address, &self.compiled.members);
-            new.merge(&elements);
-            let previous = match elements.elements.is_empty() {
-                true => self.elements.remove(&address),
-                false => self.elements.insert(address, elements),
-            };
-            old.merge(&previous.unwrap_or_default());
+            let previous = self.elements.remove(&address).unwrap_or_default();
+            for (contents, own, other) in [(&mut old, &previous, &elements), (&mut new, &elements, &previous)] {
+                self.write(address, own.iter().filter(|it| other.binary_search(it).is_err()), contents);
+            }
+            self.elements.extend((!elements.is_empty()).then_some((address, elements)));
         }
+
         let name = name(self.family);
         if std::mem::replace(&mut self.is_applied, true) {
             return old.script_to(&new, &name);
         }
         let mut all = self.compiled.contents.clone();
-        self.elements.values().for_each(|elements| all.merge(elements));
+        self.elements.iter().for_each(|(address, elements)| self.write(*address, elements.iter(), &mut all));
         Some(all.to_script(&name, &base(self.family, self.dns)))
+    }
+
+    /// Returns the rules before and after. Only new sets are filled, and only with addresses that have not changed.
+    fn compile(&mut self, objects: &ClusterObjects) -> (Contents, Contents) {
+        let compiled = self.compiler.compile(&objects.isolated(self.family));
+        let before = std::mem::replace(&mut self.compiled, compiled);
+        let members = &self.compiled.members;
+        if before.members.keys().any(|set| !members.contains_key(set)) {
+            self.elements.retain(|_, elements| {
+                elements.retain(|element| members.contains_key(&element.set));
+                !elements.is_empty()
+            });
+        }
+
+        let mut added = members.clone();
+        added.retain(|set, _| !before.members.contains_key(set));
+        let mut contents = self.compiled.contents.clone();
+        let is_due = |address: &&IpAddr| self.family.includes(**address) && !self.changed.contains(address);
+        for address in objects.by_address.keys().take_while(|_| !added.is_empty()).filter(is_due) {
+            let elements = objects.elements_of(*address, &added);
+            if !elements.is_empty() {
+                self.write(*address, elements.iter(), &mut contents);
+                let all = self.elements.entry(*address).or_default();
+                all.extend(elements);
+                all.sort_unstable();
+            }
+        }
+        (before.contents, contents)
+    }
+
+    fn write<'a>(&self, address: IpAddr, elements: impl Iterator<Item = &'a SetElement>, contents: &mut Contents) {
+        for SetElement { set, port } in elements {
+            let Some(members) = self.compiled.members.get(set) else { continue };
+            let key = match members {
+                SetMembers::Pods(_) => address.to_string(),
+                SetMembers::Ports(protocol, _) => format!("{address} . {} . {port}", protocol.as_str()),
+            };
+            contents.insert(members.name(*set), key, String::new());
+        }
     }
 }
 
