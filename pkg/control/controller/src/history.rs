@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use apimachinery::labels::LabelSelector;
 use apimachinery::tree::typed;
-use client::{Api, Cached as _, Client, Store};
+use client::{Api, Cached as _, Client};
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -62,8 +62,11 @@ pub struct SortedRevisions {
 
 impl<K: Namespaced> RevisionHistory<'_, K> {
     /// Adopts orphaned revisions, finds or creates the one of the current template, and makes it the newest.
-    pub async fn sync(&self, store: &Store<Packed<ControllerRevision>>) -> Result<SortedRevisions, Error> {
-        let candidates = store.list_namespace(self.owner.namespace());
+    pub async fn sync(
+        &self,
+        revisions: &owner::Dependents<Packed<ControllerRevision>>,
+    ) -> Result<SortedRevisions, Error> {
+        let candidates = revisions.candidates(self.owner);
         let owned = owner::claim_dependents(self.client, self.owner, self.selector, &candidates).await?;
         let mut old = owned.iter().map(|revision| revision.whole()).collect::<Result<Vec<_>, _>>()?;
         old.sort_by_key(|revision| (number(revision), revision.metadata.name.clone()));

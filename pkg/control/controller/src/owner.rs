@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use apimachinery::labels::LabelSelector;
 use client::{Api, Cached, Index, ObjectChange, ObjectKey, Store};
+use compact_str::format_compact;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, ObjectMeta, OwnerReference};
 use kube::api::{Patch, PatchParams};
@@ -54,6 +55,24 @@ pub fn by_owner<K: Cached + k8s_openapi::Metadata<Ty = ObjectMeta>>(objects: &St
     objects.index("controller", |object| {
         controller_of(object.metadata()).map(|owner| owner.uid.as_str().into()).into_iter().collect()
     })
+}
+
+/// ReplicaSets or ControllerRevisions by the name of their controller.
+pub struct Dependents<D>(Index<D>);
+
+impl<D: Namespaced> Dependents<D> {
+    pub fn new(objects: &Store<D>) -> Self {
+        Self(objects.index("controller's name", |object| {
+            let name = controller_of(object.metadata()).map_or("", |owner| &owner.name);
+            vec![format_compact!("{}/{name}", object.namespace())]
+        }))
+    }
+
+    /// Those of the owner, those of earlier owners with its name, and the orphans of its namespace.
+    pub fn candidates(&self, owner: &impl Cached) -> Vec<Arc<D>> {
+        let of = |name| self.0.get(&format_compact!("{}/{name}", owner.namespace()));
+        [of(owner.name()), of("")].concat()
+    }
 }
 
 pub fn controller_of(metadata: &ObjectMeta) -> Option<&OwnerReference> {

@@ -1,10 +1,10 @@
-//! Finds the Services or budgets that may select a pod, without a pass over all of its namespace.
+//! Finds the Services or budgets that may select a pod, and the pods that they may select, without a pass over their namespace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::{Cached, Index, Store};
-use compact_str::{CompactString, format_compact};
+use compact_str::{CompactString, CompactStringExt as _};
 
 use crate::pod::SlimPod;
 
@@ -22,11 +22,33 @@ impl<T: Cached> BySelector<T> {
 
     /// All objects that select the pod, among a few others.
     pub fn candidates(&self, pod: &SlimPod) -> Vec<Arc<T>> {
-        let labelled = pod.labels.iter().map(|(key, value)| entry(&pod.namespace, key, value));
-        labelled.chain([pod.namespace.clone()]).flat_map(|entry| self.0.get(&entry)).collect()
+        entries(pod).chain([pod.namespace.clone()]).flat_map(|entry| self.0.get(&entry)).collect()
     }
 }
 
+/// Pods by each of their labels.
+pub struct ByLabel {
+    pods: Store<SlimPod>,
+    index: Index<SlimPod>,
+}
+
+impl ByLabel {
+    pub fn new(pods: Store<SlimPod>) -> Self {
+        Self { index: pods.index("labels", |pod| entries(pod).collect()), pods }
+    }
+
+    /// All pods of the namespace that have these labels, among a few others.
+    pub fn candidates(&self, namespace: &str, demanded: Option<&BTreeMap<String, String>>) -> Vec<Arc<SlimPod>> {
+        let entries = demanded.into_iter().flatten().map(|(key, value)| entry(namespace, key, value));
+        let rarest = entries.min_by_key(|entry| self.index.count(entry));
+        rarest.map_or_else(|| self.pods.list_namespace(namespace), |entry| self.index.get(&entry))
+    }
+}
+
+fn entries(pod: &SlimPod) -> impl Iterator<Item = CompactString> {
+    pod.labels.iter().map(|(key, value)| entry(&pod.namespace, key, value))
+}
+
 fn entry(namespace: &str, key: &str, value: &str) -> CompactString {
-    format_compact!("{namespace}/{key}={value}")
+    [namespace, "/", key, "=", value].concat_compact()
 }

@@ -36,7 +36,7 @@ struct DaemonSetController {
     by_uid: Index<Packed<DaemonSet>>,
     pods_by_owner: Index<SlimPod>,
     orphans: Index<SlimPod>,
-    revisions: Store<Packed<ControllerRevision>>,
+    revisions: owner::Dependents<Packed<ControllerRevision>>,
     /// Without these, a pod that fails at startup would be recreated endlessly.
     backoffs: FailedPodBackoffs,
     context: ControllerContext,
@@ -60,7 +60,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
         nodes: nodes.store(),
         pods_by_owner: owner::pods_by_owner(&pods.store()),
         orphans: owner::orphan_pods(&pods.store()),
-        revisions: revisions.store(),
+        revisions: owner::Dependents::new(&revisions.store()),
         backoffs: FailedPodBackoffs::default(),
         context: context.clone(),
     });

@@ -36,6 +36,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
         sets_by_uid: owner::by_uid(&sets.store()),
         pods_by_owner: owner::pods_by_owner(&pods.store()),
         deployments: deployments.store(),
+        dependents: owner::Dependents::new(&sets.store()),
         sets: sets.store(),
         context: context.clone(),
     });
@@ -51,6 +52,7 @@ struct DeploymentController {
     queue: WorkQueue<ObjectKey>,
     deployments: Store<Packed<Deployment>>,
     sets: Store<Packed<ReplicaSet>>,
+    dependents: owner::Dependents<Packed<ReplicaSet>>,
     by_uid: Index<Packed<Deployment>>,
     sets_by_uid: Index<Packed<ReplicaSet>>,
     pods_by_owner: Index<SlimPod>,
@@ -102,7 +104,7 @@ impl DeploymentController {
             write_status(&self.context.client, &*deployment, status).await?;
             return Ok(None);
         }
-        let candidates = self.sets.list_namespace(&key.namespace);
+        let candidates = self.dependents.candidates(&*deployment);
         let sets = owner::claim_dependents(&self.context.client, &*deployment, &selector, &candidates).await?;
         let sets = sets.iter().map(|set| set.whole().map(Arc::unwrap_or_clone)).collect::<Result<_, _>>()?;
         let (new, old) = rollout::split(&deployment, sets);

@@ -216,7 +216,7 @@ impl DeploymentSync<'_> {
             };
             may_be_orphan && set.whole().is_ok_and(is_equal)
         };
-        if self.controller.sets.list_namespace(deployment.namespace()).iter().any(|set| is_inherited(set)) {
+        if self.controller.dependents.candidates(&*deployment).iter().any(|set| is_inherited(set)) {
             return Err(Error::Wait("the ReplicaSet still belongs to an earlier Deployment of this name"));
         }
 

@@ -4,7 +4,7 @@ mod plan;
 mod scale;
 mod stale;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use self::scale::{ExpectedScale, ScaleFinder};
 use crate::owner;
 use crate::packed::{Packable, Packed};
 use crate::pod::SlimPod;
-use crate::selecting::BySelector;
+use crate::selecting::{ByLabel, BySelector};
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue};
 use crate::status::write_status;
 use crate::template;
@@ -29,7 +29,7 @@ const NAME: &str = "disruption";
 
 struct DisruptionController {
     budgets: Store<PodDisruptionBudget>,
-    pods: Store<SlimPod>,
+    pods: ByLabel,
     nodes: Store<Node>,
     scales: ScaleFinder,
     context: ControllerContext,
@@ -48,9 +48,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     tasks.feed(&budgets, enqueue(&queue));
     let finder = Arc::new(BudgetFinder {
         queue: queue.clone(),
-        budgets: BySelector::new(&budgets.store(), |budget| {
-            budget.spec.as_ref()?.selector.as_ref()?.match_labels.as_ref()
-        }),
+        budgets: BySelector::new(&budgets.store(), demanded_labels),
         pods_by_owner: owner::pods_by_owner(&pods.store()),
         sets_by_owner: owner::by_owner(&informers.get(WatchScope::all()).store()),
         context: context.clone(),
@@ -67,7 +65,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     finder.follow(&mut tasks, informers, own_size).await;
     let controller = Arc::new(DisruptionController {
         budgets: budgets.store(),
-        pods: pods.store(),
+        pods: ByLabel::new(pods.store()),
         nodes: nodes.store(),
         scales: ScaleFinder::new(informers, context.client.clone()),
         context: context.clone(),
@@ -156,6 +154,10 @@ impl BudgetFinder {
     }
 }
 
+fn demanded_labels(budget: &PodDisruptionBudget) -> Option<&BTreeMap<String, String>> {
+    budget.spec.as_ref()?.selector.as_ref()?.match_labels.as_ref()
+}
+
 fn selector(budget: &PodDisruptionBudget) -> Result<apimachinery::labels::LabelSelector, Error> {
     template::selector(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()))
 }
@@ -184,7 +186,7 @@ impl DisruptionController {
 
     async fn status(&self, budget: &PodDisruptionBudget, now: Timestamp) -> Result<PodDisruptionBudgetStatus, Error> {
         let selector = selector(budget)?;
-        let mut pods = self.pods.list_namespace(budget.namespace());
+        let mut pods = self.pods.candidates(budget.namespace(), demanded_labels(budget));
         pods.retain(|pod| pod.matches(&selector));
         if pods.is_empty() {
             self.event(budget, EventType::Normal, "NoPods", "No matching pods found");

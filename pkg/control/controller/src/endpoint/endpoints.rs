@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::{HEADLESS, ResolvedPort, enqueue_services, is_headless, publishes_not_ready, selector};
 use crate::pod::SlimPod;
+use crate::selecting::ByLabel;
 use crate::skeleton::{
     ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found, is_already_exists,
     is_terminating,
@@ -36,7 +37,7 @@ const PODS_WITHOUT_PAUSE: usize = 50;
 
 struct EndpointsController {
     services: Store<Service>,
-    pods: Store<SlimPod>,
+    pods: ByLabel,
     endpoints: Store<Endpoints>,
     /// For each deleted service, the UID of its Endpoints until those are gone too.
     abandoned: Mutex<HashMap<ObjectKey, String>>,
@@ -60,7 +61,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     tasks.feed(&pods, enqueue_services(&services.store(), &queue));
     let controller = Arc::new(EndpointsController {
         services: services.store(),
-        pods: pods.store(),
+        pods: ByLabel::new(pods.store()),
         endpoints: endpoints.store(),
         abandoned: Mutex::default(),
         namespaces: context.informers.get(WatchScope::all()).store(),

@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::{Namespace, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::pod::SlimPod;
-use crate::selecting::BySelector;
+use crate::selecting::{ByLabel, BySelector};
 use crate::spare_pairs::SparePairs;
 
 /// Label with the name of a slice's service.
@@ -48,8 +48,8 @@ fn selects(service: &Service, pod: &SlimPod) -> bool {
 }
 
 /// The pods behind a service. A ready spare takes the place of its original, which may look ready on a dead machine.
-fn selected(service: &Service, pods: &Store<SlimPod>) -> Vec<Arc<SlimPod>> {
-    let mut pods = pods.list_namespace(service.metadata.namespace.as_deref().unwrap_or_default());
+fn selected(service: &Service, pods: &ByLabel) -> Vec<Arc<SlimPod>> {
+    let mut pods = pods.candidates(service.metadata.namespace.as_deref().unwrap_or_default(), selector(service));
     pods.retain(|pod| selects(service, pod));
     let pairs = SparePairs::among(&pods);
     pods.retain(|pod| !pairs.is_relieved(pod));

@@ -13,6 +13,7 @@ use super::slice_plan::{self, DesiredEndpoints, OfPod};
 use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, enqueue_services, families, is_headless, selector};
 use crate::expectations::Expectations;
 use crate::pod::SlimPod;
+use crate::selecting::ByLabel;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 use crate::template;
 
@@ -24,7 +25,7 @@ struct EndpointSliceController {
     queue: WorkQueue<ObjectKey>,
     expectations: Expectations<ObjectKey>,
     services: Store<Service>,
-    pods: Store<SlimPod>,
+    pods: ByLabel,
     nodes: Store<Node>,
     namespaces: Store<Namespace>,
     slices: Index<EndpointSlice>,
@@ -76,7 +77,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
         queue: queue.clone(),
         expectations: Expectations::new(&queue),
         services: services.store(),
-        pods: pods.store(),
+        pods: ByLabel::new(pods.store()),
         nodes: nodes.store(),
         namespaces: context.informers.get(WatchScope::all()).store(),
         slices: by_service(&slices.store()),

@@ -71,6 +71,7 @@ pub async fn run<K: ReplicaKind>(context: ControllerContext, spare_pods: Option<
         pods_by_owner: owner::pods_by_owner(&pods.store()),
         orphans: owner::orphan_pods(&pods.store()),
         by_uid: owner::by_uid(&sets.store()),
+        by_owner: owner::by_owner(&sets.store()),
         sets: sets.store(),
         nodes: nodes.store(),
         overlap,
@@ -91,6 +92,7 @@ struct ReplicaSetController<K: ReplicaKind> {
     pods_by_owner: Index<SlimPod>,
     orphans: Index<SlimPod>,
     by_uid: Index<Packed<K>>,
+    by_owner: Index<Packed<K>>,
     sets: Store<Packed<K>>,
     nodes: Store<Node>,
     overlap: Option<Arc<OverlapPolicy>>,
@@ -322,25 +324,12 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
 
     /// Number of active pods per node that belong to sets with the same controller: the fuller node loses a pod first.
     fn related_on_nodes(&self, set: &Arc<K>) -> std::collections::HashMap<CompactString, usize> {
-        let controller = |set: &K| {
-            let owners = set.metadata().owner_references.iter().flatten();
-            owners.into_iter().find(|owner| owner.controller == Some(true)).map(|owner| owner.uid.clone())
-        };
-        let own = controller(set);
-        let namespace = set.metadata().namespace.as_deref().unwrap_or("");
-        let mut uids: Vec<String> = vec![set.metadata().uid.clone().unwrap_or_default()];
-        if own.is_some() {
-            let siblings = self.sets.list_namespace(namespace).into_iter().filter(|other| controller(other) == own);
-            uids.extend(
-                siblings
-                    .filter_map(|other| other.metadata().uid.clone())
-                    .filter(|uid| *uid != uids[0].clone())
-                    .collect::<Vec<_>>(),
-            );
-        }
+        let siblings = owner::controller_of(set.metadata()).map(|controller| self.by_owner.get(&controller.uid));
+        let siblings = siblings.iter().flatten().filter(|other| other.namespace() == set.namespace());
+        let uids = siblings.map(|other| &other.metadata().uid).chain([&set.metadata().uid]).flatten();
         let mut counts = std::collections::HashMap::new();
-        for uid in uids {
-            for pod in self.pods_by_owner.get(&uid).iter().filter(|pod| pod.is_active()) {
+        for uid in std::collections::HashSet::<&String>::from_iter(uids) {
+            for pod in self.pods_by_owner.get(uid).iter().filter(|pod| pod.is_active()) {
                 *counts.entry(pod.node_name.clone()).or_insert(0) += 1;
             }
         }

@@ -45,7 +45,7 @@ struct StatefulSetController {
     orphans: Index<SlimPod>,
     claims: Store<Claim>,
     claims_by_owner: Index<Claim>,
-    revisions: Store<Packed<ControllerRevision>>,
+    revisions: owner::Dependents<Packed<ControllerRevision>>,
     backoffs: FailedPodBackoffs,
     context: ControllerContext,
 }
@@ -71,7 +71,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
             .store()
             .index("controller", |claim| claim.controller().map(Into::into).into_iter().collect()),
         claims: claims.store(),
-        revisions: revisions.store(),
+        revisions: owner::Dependents::new(&revisions.store()),
         backoffs: FailedPodBackoffs::default(),
         context: context.clone(),
     });
