@@ -283,11 +283,18 @@ pub(crate) fn failure(mut response: Message) -> Message {
 /// Encodes a response. If it is too large, it loses its optional parts first and then its last records, and is marked
 /// as truncated so that clients retry over TCP. Some never do (musl before 1.2.4) and use the records that are there.
 fn encode(response: &Message, limit: u16) -> Option<Vec<u8>> {
-    let fitting = |message: &Message| message.to_vec().ok().filter(|bytes| bytes.len() <= usize::from(limit));
+    const RECORD_BYTES_MIN: usize = 11;
+    // A large headless Service has far more records than a datagram could take, and need not be encoded to see that.
+    let records_max = usize::from(limit) / RECORD_BYTES_MIN;
+    let fitting = |message: &Message| {
+        let bytes = (message.answers.len() <= records_max).then(|| message.to_vec())?.ok()?;
+        (bytes.len() <= usize::from(limit)).then_some(bytes)
+    };
     if let Some(whole) = fitting(response) {
         return Some(whole);
     }
     let mut shorter = response.clone();
+    shorter.answers.truncate(records_max + 1);
     shorter.additionals.clear();
     if !shorter.answers.is_empty() {
         shorter.authorities.clear();

@@ -181,13 +181,7 @@ impl ZoneLookup<'_> {
 
     /// `1-2-3-4.namespace.pod`: the name contains the address.
     fn pod(&self, label: &str) -> Answer {
-        match label.replace('-', ".").parse::<Ipv4Addr>() {
-            Ok(address) => self.addresses(std::iter::once(address.into())),
-            Err(_) => match label.replace('-', ":").parse::<IpAddr>() {
-                Ok(address) => self.addresses(std::iter::once(address)),
-                Err(_) => Answer::NoSuchName,
-            },
-        }
+        dashed_address(label).map_or(Answer::NoSuchName, |address| self.addresses(std::iter::once(address)))
     }
 
     fn service_names(&self, labels: &[&str]) -> Answer {
@@ -237,8 +231,11 @@ impl ZoneLookup<'_> {
     }
 
     fn endpoint(&self, slices: &[Arc<EndpointSlice>], label: &str) -> Answer {
-        let named =
-            ready_endpoints(slices).filter(|(_, e, address)| endpoint_label(e, *address).eq_ignore_ascii_case(label));
+        let in_label = dashed_address(label);
+        let named = ready_endpoints(slices).filter(|(_, endpoint, address)| match endpoint.hostname.as_str() {
+            "" => in_label == Some(*address),
+            hostname => hostname.eq_ignore_ascii_case(label),
+        });
         let mut named = named.map(|(_, _, address)| address).peekable();
         if named.peek().is_none() { Answer::NoSuchName } else { self.addresses(named) }
     }
@@ -302,6 +299,11 @@ fn ready_endpoints(slices: &[Arc<EndpointSlice>]) -> impl Iterator<Item = (&Endp
 /// An endpoint's label below the Service's name: the host name or, without one, the address with dashes.
 fn endpoint_label(endpoint: &Endpoint, address: IpAddr) -> String {
     if endpoint.hostname.is_empty() { address.to_string().replace(['.', ':'], "-") } else { endpoint.hostname.clone() }
+}
+
+/// The address in a label such as `1-2-3-4` or `fd00--1`.
+fn dashed_address(label: &str) -> Option<IpAddr> {
+    label.replace('-', ".").parse().or_else(|_| label.replace('-', ":").parse()).ok()
 }
 
 fn labels_of(name: &Name) -> Vec<String> {
