@@ -10,9 +10,10 @@ use std::collections::HashSet;
 use client::Client;
 use http::Request;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 pub use self::kinds::{KnownKind, kinds};
-pub use self::served::ServedResources;
+pub use self::served::{ResourceChanges, ServedResources};
 use crate::skeleton::{Error, is_not_found};
 
 /// A resource in its group's preferred version.
@@ -83,9 +84,9 @@ const AGGREGATED: &str = "application/json;v=v2;g=apidiscovery.k8s.io;as=APIGrou
 const STALE: &str = "Stale";
 
 #[derive(Deserialize)]
-struct DiscoveryGroups {
-    #[serde(default, deserialize_with = "client::null_as_empty")]
-    items: Vec<DiscoveryGroup>,
+struct DiscoveryGroups<'a> {
+    #[serde(default, borrow)]
+    items: Option<Vec<&'a RawValue>>,
 }
 
 /// Versions are in order of preference.
@@ -95,6 +96,12 @@ struct DiscoveryGroup {
     metadata: GroupMeta,
     #[serde(default, deserialize_with = "client::null_as_empty")]
     versions: Vec<DiscoveryVersion>,
+}
+
+impl DiscoveryGroup {
+    fn read(text: &str) -> Result<Self, Error> {
+        Ok(serde_json::from_str(text)?)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -194,21 +201,32 @@ pub async fn discover(client: &Client) -> Result<DiscoveryResult, Error> {
 }
 
 async fn groups(client: &Client) -> Result<Vec<DiscoveryGroup>, Error> {
+    items_of(&documents(client).await?)?.into_iter().map(DiscoveryGroup::read).collect()
+}
+
+/// The texts of `/api` and `/apis`.
+async fn documents(client: &Client) -> Result<Vec<String>, Error> {
     let mut all = Vec::new();
     for path in ["/api", "/apis"] {
-        let found: DiscoveryGroups = get_as(client, path, AGGREGATED).await?;
-        all.extend(found.items);
+        let request = Request::get(path).header("accept", AGGREGATED).body(Vec::new());
+        all.push(client::request::<()>(client, request.map_err(kube::Error::HttpError)?).text().await?);
+    }
+    Ok(all)
+}
+
+/// The text of each group.
+fn items_of(documents: &[String]) -> Result<Vec<&str>, Error> {
+    let mut all = Vec::new();
+    for document in documents {
+        let DiscoveryGroups { items } = serde_json::from_str(document)?;
+        all.extend(items.into_iter().flatten().map(RawValue::get));
     }
     Ok(all)
 }
 
 /// The response to a simple GET request.
 pub async fn get<T: serde::de::DeserializeOwned>(client: &Client, path: &str) -> Result<T, Error> {
-    get_as(client, path, "application/json").await
-}
-
-async fn get_as<T: serde::de::DeserializeOwned>(client: &Client, path: &str, accept: &str) -> Result<T, Error> {
-    let request = Request::get(path).header("accept", accept).body(Vec::new());
+    let request = Request::get(path).header("accept", "application/json").body(Vec::new());
     Ok(client::request(client, request.map_err(kube::Error::HttpError)?).await?)
 }
 

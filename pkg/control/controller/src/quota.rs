@@ -32,7 +32,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use self::measured::UsageCache;
-use crate::discovery::{DiscoveredResource, ServedResources};
+use crate::discovery::{DiscoveredResource, ResourceChanges, ServedResources};
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_not_found};
 use crate::status::write_status;
 
@@ -84,8 +84,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
         let controller = controller.clone();
         async move {
             loop {
-                served.changed().await;
-                controller.kinds_changed(&served.now().resources);
+                controller.kinds_changed(served.changed().await);
             }
         }
     });
@@ -201,13 +200,14 @@ impl ResourceQuotaController {
     }
 
     /// Reacts to a change of the served kinds: some may have to be counted now, and others no longer.
-    fn kinds_changed(&self, served: &[DiscoveredResource]) {
-        let before = std::mem::replace(&mut *self.served.lock(), served.to_vec());
-        let before: HashSet<&DiscoveredResource> = before.iter().collect();
-        let served: HashSet<&DiscoveredResource> = served.iter().collect();
-        self.watched.lock().retain(|resource, _| served.contains(resource));
-        let changed: HashSet<(String, String)> =
-            before.symmetric_difference(&served).map(|it| (it.group.clone(), it.plural.clone())).collect();
+    fn kinds_changed(&self, ResourceChanges { came, gone }: ResourceChanges) {
+        let changed = came.iter().chain(&gone).map(|it| (it.group.clone(), it.plural.clone())).collect();
+        {
+            let mut served = self.served.lock();
+            served.retain(|resource| !gone.contains(resource));
+            served.extend(came);
+        }
+        self.watched.lock().retain(|resource, _| !gone.contains(resource));
         self.enqueue_counting(&changed);
     }
 

@@ -3,7 +3,7 @@
 //! Clients see changes without delay: a request for a kind that is not built in first applies all pending events of the
 //! watch. `controllers::definitions` does the slow part: conditions, and the deletion of a definition's objects.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use apimachinery::watch::EventType;
@@ -61,10 +61,17 @@ impl CrdCache {
         known.kinds.values().filter(|kind| kind.resource.is_some()).map(|kind| kind.definition.clone()).collect()
     }
 
-    /// The outline of each definition, by name.
-    pub fn outlines(&self) -> BTreeMap<String, Arc<Value>> {
+    pub fn names(&self) -> BTreeSet<String> {
+        self.0.lock().kinds.keys().cloned().collect()
+    }
+
+    /// The outlines of the definitions in the same group as the one with this name, by name.
+    pub fn outlines_beside(&self, name: &str) -> BTreeMap<String, Arc<Value>> {
+        let group = name.trim_start_matches(|letter| letter != '.');
         let known = self.0.lock();
-        known.kinds.iter().map(|(name, kind)| (name.clone(), kind.definition.outline.clone())).collect()
+        let is_beside = |name: &str| name.strip_suffix(group).is_some_and(|plural| !plural.contains('.'));
+        let beside = known.kinds.iter().filter(|(name, _)| is_beside(name));
+        beside.map(|(name, kind)| (name.clone(), kind.definition.outline.clone())).collect()
     }
 }
 

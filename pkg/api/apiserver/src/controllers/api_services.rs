@@ -1,6 +1,6 @@
 //! The APIServices of this server's own group versions, so that clients find all group versions in one place.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use apimachinery::ApiResult;
@@ -21,20 +21,19 @@ const LABEL: &str = "kube-aggregator.kubernetes.io/automanaged";
 const AT_START: &str = "onstart";
 const ALWAYS: &str = "true";
 
-/// Specs by name of the APIService.
-type Wanted = BTreeMap<String, Value>;
+/// The priorities of each group and version: the least of the group, and that of the version.
+type Wanted = BTreeMap<(&'static str, &'static str), (i64, i64)>;
 /// The revisions of correct APIServices, which need not be decoded again.
-type Right = HashMap<String, u64>;
+type Right = HashSet<u64>;
 
-fn want<'r>(wanted: &mut Wanted, resource: &'r Resource, priority: impl Fn(&'r str) -> (i64, i64)) {
+fn want(wanted: &mut Wanted, resource: &Resource, priority: impl Fn(&str) -> (i64, i64)) {
     for version in &resource.versions {
-        let group = resource.group;
-        let version = version.name;
-        wanted.entry(format!("{version}.{group}")).or_insert_with(|| {
-            let (minimum, own) = priority(version);
-            json!({ "group": group, "version": version, "groupPriorityMinimum": minimum, "versionPriority": own })
-        });
+        wanted.entry((resource.group, version.name)).or_insert_with(|| priority(version.name));
     }
+}
+
+fn spec_of((group, version): (&str, &str), (minimum, own): (i64, i64)) -> Value {
+    json!({ "group": group, "version": version, "groupPriorityMinimum": minimum, "versionPriority": own })
 }
 
 /// Writes those of the built-in groups.
@@ -83,29 +82,33 @@ async fn settle(
     server: &ServerState,
     label: &str,
     stored: &[StoredObject],
-    mut wanted: Wanted,
+    wanted: Wanted,
     right: &mut Right,
 ) -> ApiResult<()> {
     let before = std::mem::take(right);
+    let mut wanted: BTreeMap<(&str, &str), _> = wanted;
     let is_ours = |kept: &str| kept == AT_START || kept == ALWAYS;
     let writer = LoopbackWriter::of(server);
     let mut writes: Vec<Pending<'_>> = Vec::new();
     for one in stored {
         let name = one.key().rsplit('/').next().unwrap_or_default();
         let kept = one.attributes().label(LABEL);
-        let spec = wanted.remove(name);
+        let (version, group) = name.split_once('.').unwrap_or_default();
+        let spec = wanted.remove(&(group, version)).map(|priorities| move || spec_of((group, version), priorities));
         let revision = one.revision().get();
         match spec {
-            Some(_) if before.get(name) == Some(&revision) => drop(right.insert(name.to_owned(), revision)),
-            Some(spec) if kept.is_some_and(is_ours) && one.decode()["spec"] != spec => {
-                writes.push(Box::pin(mend(&writer, name, spec)));
+            Some(spec)
+                if !before.contains(&revision) && kept.is_some_and(is_ours) && one.decode()["spec"] != spec() =>
+            {
+                writes.push(Box::pin(mend(&writer, name, spec())));
             }
-            Some(_) => drop(right.insert(name.to_owned(), revision)),
+            Some(_) => _ = right.insert(revision),
             None if kept == Some(label) => writes.push(Box::pin(writer.remove(writer.found(GROUP, PLURAL)?, one))),
             _ => {}
         }
     }
-    for (name, spec) in wanted {
+    for ((group, version), priorities) in wanted {
+        let (name, spec) = (format!("{version}.{group}"), spec_of((group, version), priorities));
         let object = json!({
             "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
             "metadata": { "name": name, "labels": { LABEL: label } }, "spec": spec,

@@ -1,7 +1,7 @@
 //! Background work for CustomResourceDefinitions: updates their status, and deletes their objects before a definition
 //! is removed. Every server does this; the slower ones find nothing left to write.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use apiextensions::deletion::{self, CrdDeletionStep};
@@ -23,7 +23,7 @@ pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
     let query = WatchQuery { resource_version: registry.revision().to_string(), ..WatchQuery::default() };
     let mut watch = registry.watch(found.resource, None, query)?;
     server.definitions.catalogue(registry);
-    let mut due: BTreeSet<String> = server.definitions.outlines().into_keys().collect();
+    let mut due = server.definitions.names();
     // Definitions whose objects are being deleted: name to UID.
     let mut going: HashMap<String, String> = HashMap::new();
     loop {
@@ -31,7 +31,7 @@ pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
             // Refreshes the catalogue: the previous definition may have taken names, and watchers must learn of changes
             // even if there are no requests.
             server.definitions.catalogue(registry);
-            let all = server.definitions.outlines();
+            let all = server.definitions.outlines_beside(&name);
             let Some(definition) = all.get(&name) else {
                 going.remove(&name);
                 continue;
@@ -49,11 +49,8 @@ pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
         let WatchEvent::Change { object, .. } = event? else { continue };
         let name = name_of(&object);
         // Other definitions in its group may have waited for names that it released.
-        let group = name.split_once('.').map_or("", |(_, group)| group);
-        let is_waiting =
-            |other: &Value| other.str_at("spec/group") == group && !apiextensions::is_true(other, "NamesAccepted");
-        let others = server.definitions.outlines().into_iter();
-        due.extend(others.filter(|(_, other)| is_waiting(other)).map(|(name, _)| name));
+        let others = server.definitions.outlines_beside(name).into_iter();
+        due.extend(others.filter(|(_, other)| !apiextensions::is_true(other, "NamesAccepted")).map(|(name, _)| name));
         due.insert(name.to_owned());
     }
 }

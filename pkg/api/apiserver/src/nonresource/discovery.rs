@@ -1,6 +1,5 @@
 //! `/`, `/api` and `/apis`: the documents of discovery, with the groups that other servers serve.
 
-use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use apimachinery::{ApiError, ApiResult};
@@ -9,7 +8,6 @@ use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
-use crate::catalogue::aggregation;
 use crate::catalogue::discovery::{AGGREGATED, AggregatedDiscovery};
 use crate::http::accept::entries;
 use crate::http::body::ResponseBody;
@@ -19,41 +17,30 @@ use crate::state::RequestContext;
 
 /// `/`: lists all paths.
 pub fn root(context: &RequestContext<'_>) -> ApiResult<Response> {
-    respond::document(&json!({ "paths": context.server.discovery().paths }))
+    respond::document(&json!({ "paths": context.server.discovery().paths() }))
 }
 
 /// Any other path: a discovery document or 404.
 pub fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
     let documents = context.server.discovery();
-    let remotes = context.server.aggregation.remotes();
-    let Some(document) = documents.plain.get(path) else {
-        if let Some(group) = path.strip_prefix("/apis/").and_then(|name| aggregation::group(&remotes, name)) {
-            return respond::value(StatusCode::OK, &group, media(context)?);
-        }
+    if let Some(format) = aggregated_format(context)
+        && let Some(found) = documents.aggregated(path)
+    {
+        return aggregated(context, found, format);
+    }
+    let Some(mut document) = documents.plain(path) else {
         // Below an existing group, errors are `Status` objects.
         let mut segments = path.splitn(4, '/').skip(1);
         let known = match (segments.next(), segments.next()) {
             (Some("api"), _) => true,
-            (Some("apis"), Some(group)) => documents.plain.contains_key(&format!("/apis/{group}")),
+            (Some("apis"), Some(group)) => documents.has_group(group),
             _ => false,
         };
         return if known { Err(ApiError::page_not_found()) } else { Ok(respond::no_page()) };
     };
     if !matches!(path, "/api" | "/apis") {
-        return respond::value(StatusCode::OK, document, media(context)?);
+        return respond::value(StatusCode::OK, &document, media(context)?);
     }
-    let others = path == "/apis" && !remotes.is_empty();
-    if let Some(found) = documents.aggregated.get(path)
-        && let Some(format) = aggregated_format(context)
-    {
-        if !others {
-            return aggregated(context, found, format);
-        }
-        let own = apimachinery::tree::parse(&found.body).map_err(ApiError::internal)?;
-        return aggregated(context, &AggregatedDiscovery::new(&aggregation::with_items(&own, &remotes)), format);
-    }
-    let mut document =
-        if others { Cow::Owned(aggregation::with_groups(document, &remotes)) } else { Cow::Borrowed(document) };
     if path == "/api" {
         let address = SocketAddr::new(context.server.config.advertised(), context.server.config.secure_port);
         document.to_mut()["serverAddressByClientCIDRs"] =

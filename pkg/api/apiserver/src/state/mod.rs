@@ -75,7 +75,7 @@ impl ServerState {
 
     /// The discovery documents of this server's own kinds.
     pub fn discovery(&self) -> Arc<discovery::DiscoveryDocuments> {
-        self.discovery.of(self.catalogue())
+        self.discovery.of(self.catalogue(), self.aggregation.remotes())
     }
 
     /// The OpenAPI documents of custom kinds, merged with those of aggregated servers.

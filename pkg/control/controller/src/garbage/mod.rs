@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use self::graph::{GcWork, ObservedObject, OwnerGraph, Uid, group_of};
 use self::monitor::RestMapper;
 use self::monitors::ResourceMonitors;
-use crate::discovery::{DiscoveredResource, ServedResources};
+use crate::discovery::{DiscoveredResource, ResourceChanges, ServedResources};
 use crate::pod::SlimPod;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error};
 
@@ -55,7 +55,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let mut tasks = ControllerTasks::new();
     let mut served = ServedResources::new(&context).await?;
     let mut monitors = ResourceMonitors::new(context.clone(), collector.clone());
-    monitors.refresh(&served);
+    monitors.refresh(&served, &ResourceChanges { came: served.now().resources.clone(), gone: Vec::new() });
     pods.synced().await;
     tasks.feed_with(&pods, &collector, monitor::pod_changed);
     // With a part of the graph missing, a foreground deletion could end too early.
@@ -65,8 +65,8 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     tracing::debug!(objects = collector.graph.lock().len(), "owner graph is complete");
     tasks.spawn(async move {
         loop {
-            served.changed().await;
-            monitors.refresh(&served);
+            let changes = served.changed().await;
+            monitors.refresh(&served, &changes);
         }
     });
     tasks.work_with(

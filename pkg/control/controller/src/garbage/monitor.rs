@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::GarbageCollector;
 use super::graph::{FOREGROUND, ORPHAN, ObservedObject, Uid, group_of};
-use crate::discovery::DiscoveredResource;
+use crate::discovery::{DiscoveredResource, ResourceChanges};
 use crate::pod::{PodOwner, SlimPod, shared_owners};
 
 /// The metadata that the graph needs.
@@ -140,10 +140,12 @@ pub(super) struct RestMapper {
 }
 
 impl RestMapper {
-    pub(super) fn learn(&self, resources: &[DiscoveredResource]) {
+    pub(super) fn learn(&self, changes: &ResourceChanges) {
         let mut map = self.resources.lock();
-        map.clear();
-        for resource in resources {
+        for resource in &changes.gone {
+            map.remove(&(resource.group.clone(), resource.kind.clone()));
+        }
+        for resource in &changes.came {
             map.insert((resource.group.clone(), resource.kind.clone()), resource.clone());
         }
     }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::GarbageCollector;
 use super::monitor::{self, GraphMeta, ResourceMonitor};
-use crate::discovery::{DiscoveredResource, ServedResources};
+use crate::discovery::{DiscoveredResource, ResourceChanges, ServedResources};
 use crate::skeleton::ControllerContext;
 
 /// The reflectors that feed the graph.
@@ -38,30 +38,24 @@ impl ResourceMonitors {
     }
 
     /// Starts monitors for newly served resources and stops those of resources no longer served.
-    pub(super) fn refresh(&mut self, served: &ServedResources) {
-        let resources = &served.now().resources;
-        self.collector.mapper.learn(resources);
+    pub(super) fn refresh(&mut self, served: &ServedResources, changes: &ResourceChanges) {
+        self.collector.mapper.learn(changes);
         let is_wanted = |resource: &&DiscoveredResource| {
             monitor::is_monitored(resource) && !(resource.group.is_empty() && resource.plural == "pods")
         };
-        let wanted: HashSet<&DiscoveredResource> = resources.iter().filter(is_wanted).collect();
-        let gone: Vec<DiscoveredResource> =
-            self.running.keys().filter(|known| !wanted.contains(known)).cloned().collect();
         let is_first = self.running.is_empty();
-        for resource in gone {
-            let was_defined = self.running.remove(&resource).is_some_and(|running| running.is_defined);
+        for resource in &changes.gone {
+            let was_defined = self.running.remove(resource).is_some_and(|running| running.is_defined);
             // If the kind is now served in another version, the next monitor reports its objects.
             if was_defined && !served.is_defined(&resource.group, &resource.plural) {
-                self.collector.definition_went(&resource);
+                self.collector.definition_went(resource);
             }
         }
         let mut came = HashSet::new();
-        for resource in wanted {
-            if !self.running.contains_key(resource) {
-                let is_defined = served.is_defined(&resource.group, &resource.plural);
-                self.running.insert(resource.clone(), self.start(resource, is_defined, !is_first));
-                came.insert((resource.group.as_str(), resource.kind.as_str()));
-            }
+        for resource in changes.came.iter().filter(is_wanted) {
+            let is_defined = served.is_defined(&resource.group, &resource.plural);
+            self.running.insert(resource.clone(), self.start(resource, is_defined, !is_first));
+            came.insert((resource.group.as_str(), resource.kind.as_str()));
         }
         if !is_first && !came.is_empty() {
             self.collector.kinds_came(&came);

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use super::monitor::{GraphMeta, ResourceMonitor};
 use super::*;
-use crate::discovery::DiscoveredResource;
+use crate::discovery::{DiscoveredResource, ResourceChanges};
 
 #[derive(Clone, Default)]
 struct Server {
@@ -105,7 +105,10 @@ impl World {
             namespaced: true,
             verbs: Vec::new(),
         };
-        collector.mapper.learn(&[resource("", "pods", "Pod"), resource("apps", "replicasets", "ReplicaSet")]);
+        collector.mapper.learn(&ResourceChanges {
+            came: vec![resource("", "pods", "Pod"), resource("apps", "replicasets", "ReplicaSet")],
+            gone: Vec::new(),
+        });
         Self { server, collector: Arc::new(collector) }
     }
 
@@ -274,7 +277,10 @@ async fn a_cluster_scoped_object_outlives_a_namespaced_owner() {
     let mapper = &world.collector.mapper;
     let [sets, pods] = [("apps/v1", "ReplicaSet"), ("v1", "Pod")]
         .map(|(api, kind)| DiscoveredResource::clone(&mapper.resource(api, kind).unwrap()));
-    mapper.learn(&[sets, DiscoveredResource { namespaced: false, ..pods }]);
+    mapper.learn(&ResourceChanges {
+        came: vec![sets, DiscoveredResource { namespaced: false, ..pods }],
+        gone: Vec::new(),
+    });
     world.put("rs", "rs", &[], nothing(), true);
     world.put("a", "a", &["rs"], json!({ "namespace": "" }), true);
     let dependent = world.server.objects.lock().remove(&path("a")).unwrap();

@@ -69,31 +69,20 @@ fn add(own: &mut Vec<Value>, version: Value, built_in: bool) {
     }
 }
 
-/// `/apis` with the groups of other servers.
-pub fn with_groups(document: &Value, remotes: &Remotes) -> Value {
-    let mut document = document.clone();
-    if let Some(Value::Array(list)) = document.get_mut("groups") {
-        merge(list, remotes, "name", plain_version, |name, versions| {
-            let preferred = versions.first().cloned();
-            json!({ "name": name, "versions": versions, "preferredVersion": preferred })
-        });
-    }
-    document
+/// The list of `/apis` with the groups of other servers.
+pub fn with_groups(mut list: Vec<Value>, remotes: &Remotes) -> Vec<Value> {
+    merge(&mut list, remotes, "name", plain_version, |name, versions| {
+        let preferred = versions.first().cloned();
+        json!({ "name": name, "versions": versions, "preferredVersion": preferred })
+    });
+    list
 }
 
 /// The same in the aggregated form.
-pub fn with_items(document: &Value, remotes: &Remotes) -> Value {
-    let mut document = document.clone();
-    if let Some(Value::Array(list)) = document.get_mut("items") {
-        merge(
-            list,
-            remotes,
-            "metadata/name",
-            item_version,
-            |name, versions| json!({ "metadata": { "name": name }, "versions": versions }),
-        );
-    }
-    document
+pub fn with_items(mut list: Vec<Value>, remotes: &Remotes) -> Vec<Value> {
+    let new = |name: &str, versions| json!({ "metadata": { "name": name }, "versions": versions });
+    merge(&mut list, remotes, "metadata/name", item_version, new);
+    list
 }
 
 /// `/apis/GROUP` for a group of another server.
@@ -194,7 +183,7 @@ mod tests {
         let plain = json!({ "groups": [
             { "name": "apps", "versions": [{ "groupVersion": "apps/v1", "version": "v1" }] }, { "name": "batch", "versions": [] },
         ] });
-        let merged = with_groups(&plain, &remotes);
+        let merged = json!({ "groups": with_groups(plain.array_at("groups").to_vec(), &remotes) });
         let names: Vec<&str> = merged.array_at("groups").iter().map(|group| group.str_at("name")).collect();
         assert_eq!(names, ["apps", "a.io", "batch", "x.io"]);
         let versions = |group: &Value| {
@@ -202,7 +191,7 @@ mod tests {
         };
         assert_eq!(versions(&merged["groups"][0]), ["v1", "v9"]);
         let custom = json!({ "items": [{ "metadata": { "name": "x.io" }, "versions": [{ "version": "v2" }, { "version": "v1" }] }] });
-        let merged_custom = with_items(&custom, &remotes[1..2]);
+        let merged_custom = json!({ "items": with_items(custom.array_at("items").to_vec(), &remotes[1..2]) });
         assert_eq!(versions(&merged_custom["items"][0]), ["v2", "v1"]);
         assert_eq!(merged_custom["items"][0]["versions"][1]["freshness"], "Current");
         assert_eq!(versions(&merged["groups"][3]), ["v1", "v1beta1"]);
@@ -210,7 +199,7 @@ mod tests {
         assert_eq!(group(&remotes, "x.io").unwrap()["versions"], merged["groups"][3]["versions"]);
         assert_eq!(group(&remotes, "y.io"), None);
 
-        let merged = with_items(&json!({ "items": [] }), &remotes[..2]);
+        let merged = json!({ "items": with_items(Vec::new(), &remotes[..2]) });
         let resource = json!({
             "resource": "foos", "responseKind": { "group": "x.io", "version": "v1", "kind": "Foo" }, "scope": "Namespaced",
             "singularResource": "foo", "verbs": ["get"], "shortNames": ["f"],
