@@ -1,6 +1,7 @@
 //! Aggregated ClusterRoles, whose rules are the union of the rules of all roles they select.
 //! Follows `k8s.io/kubernetes/pkg/controller/clusterroleaggregation`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use apimachinery::labels::LabelSelector;
@@ -10,7 +11,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, ignore_not_found};
-use crate::template;
+use crate::{owner, template};
 
 const NAME: &str = "cluster_role_aggregator";
 
@@ -21,11 +22,15 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let mut tasks = ControllerTasks::new();
     tasks.feed(&roles, {
         let queue = queue.clone();
-        let roles = roles.store();
-        move |_| {
-            // To find the roles that select this one, or did, all roles with a selector are checked; there are few.
-            for role in roles.list().iter().filter(|role| role.aggregation_rule.is_some()) {
-                queue.add(ObjectKey::of(&**role));
+        let aggregating =
+            roles.store().index("aggregating", |role| role.aggregation_rule.iter().map(|_| "".into()).collect());
+        move |change| {
+            for role in aggregating.get("") {
+                let selects =
+                    |selectors: Vec<_>| change.old.iter().chain(&change.new).any(|it| is_selected(it, &selectors));
+                if role.name() == change.key.name || selectors(&role).is_ok_and(selects) {
+                    queue.add(ObjectKey::of(&*role));
+                }
             }
         }
     });
@@ -49,24 +54,26 @@ async fn sync(context: &ControllerContext, roles: &Store<ClusterRole>, key: Obje
     Ok(None)
 }
 
+fn selectors(role: &ClusterRole) -> Result<Vec<LabelSelector>, Error> {
+    let selectors = role.aggregation_rule.as_ref().and_then(|rule| rule.cluster_role_selectors.as_ref());
+    selectors.into_iter().flatten().map(|selector| template::selector(Some(selector))).collect()
+}
+
+fn is_selected(role: &ClusterRole, selectors: &[LabelSelector]) -> bool {
+    selectors.iter().any(|selector| owner::selects(selector, &role.metadata))
+}
+
 /// The rules of all roles that `role` selects, ordered by role name, without duplicates.
 fn rules(role: &ClusterRole, mut all: Vec<Arc<ClusterRole>>) -> Result<Vec<PolicyRule>, Error> {
-    let selectors = role.aggregation_rule.as_ref().and_then(|rule| rule.cluster_role_selectors.as_ref());
-    let selectors = selectors.into_iter().flatten().map(|selector| template::selector(Some(selector)));
-    let selectors: Vec<LabelSelector> = selectors.collect::<Result<_, _>>()?;
+    let selectors = selectors(role)?;
+    all.retain(|other| other.name() != role.name() && is_selected(other, &selectors));
     all.sort_by(|a, b| a.name().cmp(b.name()));
-    let mut rules: Vec<PolicyRule> = Vec::new();
-    for other in all.iter().filter(|other| other.metadata.name != role.metadata.name) {
-        let label = |key: &str| other.metadata.labels.as_ref()?.get(key).map(String::as_str);
-        if selectors.iter().any(|selector| selector.matches(&label)) {
-            for rule in other.rules.iter().flatten() {
-                if !rules.contains(rule) {
-                    rules.push(rule.clone());
-                }
-            }
-        }
-    }
-    Ok(rules)
+    let mut seen = BTreeSet::new();
+    let rules = all.iter().flat_map(|other| other.rules.iter().flatten()).filter(|rule| {
+        let PolicyRule { api_groups, non_resource_urls, resource_names, resources, verbs } = *rule;
+        seen.insert((api_groups, resources, verbs, resource_names, non_resource_urls))
+    });
+    Ok(rules.cloned().collect())
 }
 
 #[cfg(test)]

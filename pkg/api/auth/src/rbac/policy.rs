@@ -36,6 +36,12 @@ struct ClusterRole {
     effective: Arc<IndexedRules>,
 }
 
+impl ClusterRole {
+    fn selects(&self, other: &Self) -> bool {
+        self.selectors.iter().any(|selector| selector.matches_map(other.labels.as_ref()))
+    }
+}
+
 /// The grants of all bindings in one namespace, or of all ClusterRoleBindings.
 #[derive(Default)]
 struct NamespaceGrants {
@@ -70,17 +76,19 @@ impl RbacAuthorizer {
     pub fn replace(&self, objects: impl IntoIterator<Item = Value>) {
         let mut state = RbacState::default();
         objects.into_iter().for_each(|object| state.put(&object));
-        state.aggregate();
+        state.aggregate(state.aggregating().map(|(name, _)| name.clone()).collect());
         *self.0.write() = state;
     }
 
     /// Adds or updates an object; other kinds are ignored.
     pub fn upsert(&self, object: &Value) {
         let mut state = self.0.write();
-        state.put(object);
-        if object.kind() == "ClusterRole" {
-            state.aggregate();
+        if object.kind() != "ClusterRole" {
+            return state.put(object);
         }
+        let before = state.cluster_roles.remove(object.name());
+        state.put(object);
+        state.follow_change(object.name(), before);
     }
 
     /// Removes an object.
@@ -90,8 +98,8 @@ impl RbacAuthorizer {
         let mut state = self.0.write();
         match object.kind() {
             "ClusterRole" => {
-                state.cluster_roles.remove(name);
-                state.aggregate();
+                let before = state.cluster_roles.remove(name);
+                state.follow_change(name, before);
             }
             "Role" => {
                 if let Some(roles) = state.roles.get_mut(namespace) {
@@ -265,13 +273,38 @@ impl RbacState {
             .ok_or_else(|| format!("{kind}.rbac.authorization.k8s.io {:?} not found", &*grant.role))
     }
 
+    fn aggregating(&self) -> impl Iterator<Item = (&String, &ClusterRole)> {
+        self.cluster_roles.iter().filter(|(_, role)| !role.selectors.is_empty())
+    }
+
+    /// Recomputes the roles that include the changed one at any level, or did.
+    fn follow_change(&mut self, name: &str, before: Option<ClusterRole>) {
+        if let Some((now, before)) = self.cluster_roles.get_mut(name).zip(before.as_ref())
+            && !now.selectors.is_empty()
+            && (&now.selectors, &now.labels) == (&before.selectors, &before.labels)
+        {
+            now.effective = before.effective.clone();
+            return;
+        }
+
+        let now = self.cluster_roles.get(name);
+        let mut due = HashSet::from_iter(now.filter(|role| !role.selectors.is_empty()).map(|_| name.to_owned()));
+        let mut changed = Vec::from_iter(before.iter().chain(now));
+        while let Some(role) = changed.pop() {
+            let including =
+                self.aggregating().filter(|(name, other)| other.selects(role) && due.insert((*name).clone()));
+            changed.extend(including.map(|(_, other)| other));
+        }
+        self.aggregate(due);
+    }
+
     /// Recomputes the rules of aggregating roles. Their stored rules are ignored, because a controller writes them later.
-    fn aggregate(&mut self) {
-        let aggregating: Vec<String> =
-            self.cluster_roles.iter().filter(|(_, r)| !r.selectors.is_empty()).map(|(n, _)| n.clone()).collect();
-        for name in aggregating {
+    fn aggregate(&mut self, names: HashSet<String>) {
+        for name in names {
             let mut rules = Vec::new();
             self.collect(&name, &mut HashSet::new(), &mut rules);
+            let mut seen = HashSet::new();
+            let rules = rules.into_iter().filter(|rule| seen.insert(*rule)).cloned().collect();
             if let Some(role) = self.cluster_roles.get_mut(&name) {
                 role.effective = Arc::new(IndexedRules::new(rules));
             }
@@ -279,19 +312,13 @@ impl RbacState {
     }
 
     /// Selected roles may aggregate others themselves: `admin` includes `edit`, which includes `view`.
-    fn collect<'s>(&'s self, name: &'s str, seen: &mut HashSet<&'s str>, rules: &mut Vec<RbacRule>) {
+    fn collect<'s>(&'s self, name: &'s str, seen: &mut HashSet<&'s str>, rules: &mut Vec<&'s RbacRule>) {
         let Some(role) = self.cluster_roles.get(name).filter(|_| seen.insert(name)) else { return };
         if role.selectors.is_empty() {
-            role.own.iter().for_each(|rule| {
-                if !rules.contains(rule) {
-                    rules.push(rule.clone());
-                }
-            });
-            return;
+            return rules.extend(role.own.iter());
         }
-        let selected = |other: &ClusterRole| role.selectors.iter().any(|s| s.matches_map(other.labels.as_ref()));
         let mut names: Vec<&String> =
-            self.cluster_roles.iter().filter(|(_, other)| selected(other)).map(|(name, _)| name).collect();
+            self.cluster_roles.iter().filter(|(_, other)| role.selects(other)).map(|(name, _)| name).collect();
         names.sort();
         names.into_iter().for_each(|other| self.collect(other, seen, rules));
     }
