@@ -52,3 +52,30 @@ fn entries(pod: &SlimPod) -> impl Iterator<Item = CompactString> {
 fn entry(namespace: &str, key: &str, value: &str) -> CompactString {
     [namespace, "/", key, "=", value].concat_compact()
 }
+
+#[cfg(test)]
+mod tests {
+    use client::WatchScope;
+    use serde_json::json;
+
+    use super::*;
+    use crate::fake::Fake;
+
+    #[tokio::test]
+    async fn the_rarest_label_chooses_the_candidates() {
+        let fake = Fake::new();
+        fake.serve("", "v1", "pods", "Pod");
+        for (namespace, name, app) in [("shop", "a", "web"), ("shop", "b", "db"), ("other", "c", "web")] {
+            let labels = json!({ "a-team": "one", "app": app });
+            fake.put("/api/v1/pods", json!({ "metadata": { "namespace": namespace, "name": name, "labels": labels } }));
+        }
+        let context = fake.context();
+        let pods = context.informers.get::<SlimPod>(WatchScope::all());
+        pods.synced().await;
+
+        let pods = ByLabel::new(pods.store());
+        let demanded = serde_json::from_value(json!({ "a-team": "one", "app": "web" })).unwrap();
+        assert_eq!(Vec::from_iter(pods.candidates("shop", Some(&demanded)).iter().map(|pod| &*pod.name)), ["a"]);
+        assert_eq!(pods.candidates("shop", None).len(), 2);
+    }
+}

@@ -1,7 +1,7 @@
 //! The older Endpoints objects of services with a selector: one per service, for its first address family.
 //! Follows `k8s.io/kubernetes/pkg/controller/endpoint`.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -169,45 +169,39 @@ fn labels(service: &Service) -> BTreeMap<String, String> {
     labels
 }
 
-/// Ready and unready addresses that serve the same ports. The keys keep their order stable.
-type Addresses = (BTreeMap<String, EndpointAddress>, BTreeMap<String, EndpointAddress>);
+/// Ready and unready addresses that serve the same ports, by address and UID. That keeps their order stable.
+type Addresses<'a> = [BTreeMap<(&'a str, &'a str), &'a SlimPod>; 2];
 
 /// The subsets, and whether addresses were cut off. Ports that are served by exactly the same addresses share a subset.
 fn subsets(service: &Service, pods: &[Arc<SlimPod>]) -> (Vec<EndpointSubset>, bool) {
-    let mut by_port: BTreeMap<Option<ResolvedPort>, Addresses> = BTreeMap::new();
-    for pod in pods {
-        let Some(address) = address(service, pod) else { continue };
-        let ready = pod.is_ready() || publishes_not_ready(service);
-        let mut ports: Vec<Option<ResolvedPort>> = super::ports(service, pod).into_iter().map(Some).collect();
-        if service.spec.as_ref().is_none_or(|spec| spec.ports.as_ref().is_none_or(Vec::is_empty))
-            && is_headless(service)
-        {
-            ports.push(None);
-        }
-        for port in ports {
-            let entry = by_port.entry(port).or_default();
-            let side = if ready { &mut entry.0 } else { &mut entry.1 };
-            side.insert(format!("{}/{}", address.ip, pod.uid), address.clone());
+    let primary = super::families(service).first().copied();
+    let has_no_ports = service.spec.as_ref().is_none_or(|spec| spec.ports.as_ref().is_none_or(Vec::is_empty));
+    let mut by_port: BTreeMap<Option<ResolvedPort>, Addresses<'_>> = BTreeMap::new();
+    for pod in pods.iter().filter(|pod| !pod.is_finished() && (!pod.is_deleting() || publishes_not_ready(service))) {
+        let Some(ip) = pod.ips.iter().find(|ip| Some(Family::of_text(ip)) == primary) else { continue };
+        let is_ready = pod.is_ready() || publishes_not_ready(service);
+        let ports = super::ports(service, pod).into_iter().map(Some);
+        for port in ports.chain((has_no_ports && is_headless(service)).then_some(None)) {
+            by_port.entry(port).or_default()[usize::from(!is_ready)].insert((ip, &pod.uid), pod);
         }
     }
-    let mut groups: Vec<(Vec<ResolvedPort>, Addresses)> = Vec::new();
+    let mut groups: Vec<(Vec<ResolvedPort>, Addresses<'_>)> = Vec::new();
     for (port, addresses) in by_port {
-        let keys = |a: &Addresses| {
-            (a.0.keys().cloned().collect::<BTreeSet<_>>(), a.1.keys().cloned().collect::<BTreeSet<_>>())
-        };
-        match groups.iter_mut().find(|(_, other)| keys(other) == keys(&addresses)) {
+        let is_same = |other: &Addresses<'_>| other.iter().zip(&addresses).all(|(a, b)| a.keys().eq(b.keys()));
+        match groups.iter_mut().find(|(_, other)| is_same(other)) {
             Some((ports, _)) => ports.extend(port),
             None => groups.push((port.into_iter().collect(), addresses)),
         }
     }
     let mut left = ADDRESSES_MAX;
     let mut cut = false;
-    let subsets = groups.into_iter().map(|(ports, (ready, not_ready))| {
-        cut |= ready.len() + not_ready.len() > left;
-        let ready: Vec<_> = ready.into_values().take(left).collect();
-        left -= ready.len();
-        let not_ready: Vec<_> = not_ready.into_values().take(left).collect();
-        left -= not_ready.len();
+    let subsets = groups.into_iter().map(|(ports, addresses)| {
+        let [ready, not_ready] = addresses.map(|pods| {
+            cut |= pods.len() > left;
+            let kept = Vec::from_iter(pods.into_iter().take(left).map(|((ip, _), pod)| address(service, ip, pod)));
+            left -= kept.len();
+            kept
+        });
         let port = |port: ResolvedPort| EndpointPort {
             name: (!port.name.is_empty()).then_some(port.name),
             port: port.port,
@@ -223,15 +217,10 @@ fn subsets(service: &Service, pods: &[Arc<SlimPod>]) -> (Vec<EndpointSubset>, bo
     (subsets.filter(|subset| subset.addresses.is_some() || subset.not_ready_addresses.is_some()).collect(), cut)
 }
 
-fn address(service: &Service, pod: &SlimPod) -> Option<EndpointAddress> {
-    let primary = *super::families(service).first()?;
-    let ip = pod.ips.iter().find(|ip| Family::of_text(ip) == primary)?;
-    if pod.is_finished() || (pod.is_deleting() && !publishes_not_ready(service)) {
-        return None;
-    }
+fn address(service: &Service, ip: &str, pod: &SlimPod) -> EndpointAddress {
     let named = !pod.hostname.is_empty() && pod.subdomain == service.name();
-    Some(EndpointAddress {
-        ip: ip.to_string(),
+    EndpointAddress {
+        ip: ip.to_owned(),
         hostname: named.then(|| pod.hostname.to_string()),
         node_name: (!pod.node_name.is_empty()).then(|| pod.node_name.to_string()),
         target_ref: Some(ObjectReference {
@@ -241,14 +230,16 @@ fn address(service: &Service, pod: &SlimPod) -> Option<EndpointAddress> {
             uid: Some(pod.uid.to_string()),
             ..ObjectReference::default()
         }),
-    })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tokio::time::timeout;
 
     use super::*;
+    use crate::fake::Fake;
 
     fn pod(name: &str, ready: bool, ports: &[(&str, i32)]) -> Arc<SlimPod> {
         let ports: Vec<_> =
@@ -259,6 +250,44 @@ mod tests {
                 "conditions": [{ "type": "Ready", "status": if ready { "True" } else { "False" } }] }
         });
         Arc::new(serde_json::from_value(pod).unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_of_a_large_service_share_a_write_and_an_ending_namespace_gets_none() {
+        let fake = Fake::new();
+        for (plural, kind) in
+            [("pods", "Pod"), ("services", "Service"), ("endpoints", "Endpoints"), ("namespaces", "Namespace")]
+        {
+            fake.serve("", "v1", plural, kind);
+        }
+        let add_pod = |number: u32| {
+            let metadata = json!({ "namespace": "shop", "name": format!("web-{number}"), "labels": { "app": "web" } });
+            let address = std::net::Ipv4Addr::from_bits(0x0a00_0000 + number);
+            fake.put("/api/v1/pods", json!({ "metadata": metadata, "status": { "podIP": address } }));
+        };
+        (0..500).for_each(add_pod);
+        let spec = json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] });
+        fake.put("/api/v1/services", json!({ "metadata": { "namespace": "shop", "name": "web" }, "spec": spec }));
+        let mut running = std::pin::pin!(run(fake.context()));
+        let mut pass = async |millis| assert!(timeout(Duration::from_millis(millis), &mut running).await.is_err());
+        let writes = || fake.requests().iter().filter(|request| !request.starts_with("GET")).count();
+
+        for number in 500..520 {
+            pass(10).await;
+            add_pod(number);
+        }
+        pass(5000).await;
+        let written = fake.get("/api/v1/endpoints", "shop/web").unwrap();
+        assert_eq!((writes(), written["subsets"][0]["notReadyAddresses"].as_array().unwrap().len()), (2, 520));
+
+        fake.put(
+            "/api/v1/namespaces",
+            json!({ "metadata": { "name": "shop", "deletionTimestamp": "2026-01-01T00:00:00Z" } }),
+        );
+        pass(10).await;
+        fake.remove("/api/v1/pods", "shop/web-0");
+        pass(5000).await;
+        assert_eq!(writes(), 2);
     }
 
     #[test]

@@ -78,7 +78,7 @@ impl MirroringController {
             super::slices_apply::apply(&self.context, &self.expectations, &key, "", plan).await?;
             return Ok(None);
         };
-        let plan = slice_plan::plan(&wanted(&endpoints), existing, &blank(&endpoints));
+        let plan = slice_plan::plan(&wanted(&endpoints), &existing, &blank(&endpoints));
         let prefix = format!("{}-", key.name);
         super::slices_apply::apply(&self.context, &self.expectations, &key, &prefix, plan).await?;
         Ok(None)
@@ -163,7 +163,7 @@ mod tests {
                 { "notReadyAddresses": [{ "ip": "10.1.2.4" }], "ports": [{ "name": "http", "port": 81 }] }]
         }))
         .unwrap();
-        let plan = slice_plan::plan(&wanted(&endpoints), Vec::new(), &blank(&endpoints));
+        let plan = slice_plan::plan(&wanted(&endpoints), &[] as &[EndpointSlice], &blank(&endpoints));
         let shape: Vec<_> =
             plan.create.iter().map(|s| (s.address_type.as_str(), s.ports.as_ref().unwrap()[0].port)).collect();
         assert_eq!(shape, [("IPv4", Some(80)), ("IPv4", Some(81)), ("IPv6", Some(80))]);

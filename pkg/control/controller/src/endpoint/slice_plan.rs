@@ -2,6 +2,8 @@
 //! written.
 //! See <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>.
 
+use std::borrow::Borrow;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use families::Family;
@@ -9,6 +11,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 
 use super::ResolvedPort;
+use crate::template;
 
 /// Maximum number of endpoints in a slice.
 const PER_SLICE_MAX: usize = 100;
@@ -30,11 +33,8 @@ pub(super) struct EndpointSlicePlan {
 }
 
 /// Identifies an endpoint across changes, by the object it refers to and by its addresses.
-fn identity(endpoint: &Endpoint) -> String {
-    match endpoint.target_ref.as_ref().and_then(|target| target.uid.as_deref()) {
-        Some(uid) => format!("{uid}/{}", endpoint.addresses.join(",")),
-        None => endpoint.addresses.join(","),
-    }
+fn identity(endpoint: &Endpoint) -> (Option<&str>, &[String]) {
+    (endpoint.target_ref.as_ref().and_then(|target| target.uid.as_deref()), &endpoint.addresses)
 }
 
 pub(super) fn wire_ports(ports: &[ResolvedPort]) -> Option<Vec<EndpointPort>> {
@@ -62,20 +62,20 @@ fn ports_of(slice: &EndpointSlice) -> Vec<ResolvedPort> {
 /// `blank` is a slice without endpoints, ports and name, with the metadata for all slices.
 pub(super) fn plan(
     wanted: &DesiredEndpoints,
-    existing: Vec<EndpointSlice>,
+    existing: &[impl Borrow<EndpointSlice>],
     blank: &EndpointSlice,
 ) -> EndpointSlicePlan {
     let mut plan = EndpointSlicePlan::default();
-    let mut by_group: BTreeMap<(String, Vec<ResolvedPort>), Vec<EndpointSlice>> = BTreeMap::new();
-    for slice in existing {
-        by_group.entry((slice.address_type.clone(), ports_of(&slice))).or_default().push(slice);
+    let mut by_group: BTreeMap<(String, Vec<ResolvedPort>), Vec<&EndpointSlice>> = BTreeMap::new();
+    for slice in existing.iter().map(Borrow::borrow) {
+        by_group.entry((slice.address_type.clone(), ports_of(slice))).or_default().push(slice);
     }
     for (group, endpoints) in &wanted.groups {
         let slices = by_group.remove(group).unwrap_or_default();
         plan_group(group, endpoints, slices, blank, &mut plan);
     }
     // The remaining slices have ports or address types that are no longer needed.
-    plan.delete.extend(by_group.into_values().flatten());
+    plan.delete.extend(by_group.into_values().flatten().cloned());
     reuse_deleted(&mut plan, blank);
     plan
 }
@@ -94,42 +94,36 @@ fn reuse_deleted(plan: &mut EndpointSlicePlan, blank: &EndpointSlice) {
     }
 }
 
+/// An existing slice, and the endpoints that it should have.
+type KeptSlice<'a> = (&'a EndpointSlice, Vec<&'a Endpoint>);
+
 fn plan_group(
     (address_type, ports): &(String, Vec<ResolvedPort>),
     endpoints: &[Endpoint],
-    slices: Vec<EndpointSlice>,
+    slices: Vec<&EndpointSlice>,
     blank: &EndpointSlice,
     plan: &mut EndpointSlicePlan,
 ) {
-    let mut missing: HashMap<String, &Endpoint> = endpoints.iter().map(|e| (identity(e), e)).collect();
-    let mut kept: Vec<(EndpointSlice, EndpointSlice)> = Vec::new();
+    let mut missing: HashMap<_, &Endpoint> = endpoints.iter().map(|e| (identity(e), e)).collect();
+    let mut kept: Vec<KeptSlice<'_>> = Vec::new();
     for slice in slices {
-        let mut next = slice.clone();
         let present = slice.endpoints.iter().flatten();
-        let endpoints = present.filter_map(|endpoint| missing.remove(&identity(endpoint)).cloned()).collect();
-        next.endpoints = Some(endpoints);
-        kept.push((slice, next));
+        kept.push((slice, present.filter_map(|endpoint| missing.remove(&identity(endpoint))).collect()));
     }
     // Sorted, so that equal input leads to equal slices.
     let mut missing: Vec<&Endpoint> = missing.into_values().collect();
     missing.sort_by_key(|endpoint| identity(endpoint));
     // Slices that have to be written anyway are filled first, then the fullest.
-    kept.sort_by_key(|(old, next)| {
-        let len = next.endpoints.as_ref().map_or(0, Vec::len);
-        (old.endpoints.as_ref().map_or(0, Vec::len) == len, std::cmp::Reverse(len))
-    });
-    let mut missing = missing.into_iter().cloned().peekable();
+    kept.sort_by_key(|(old, next)| (old.endpoints.as_ref().map_or(0, Vec::len) == next.len(), Reverse(next.len())));
+    let mut missing = missing.into_iter().peekable();
     for (_, next) in &mut kept {
-        let list = next.endpoints.get_or_insert_default();
-        while list.len() < PER_SLICE_MAX && missing.peek().is_some() {
-            list.extend(missing.next());
-        }
+        next.extend(missing.by_ref().take(PER_SLICE_MAX.saturating_sub(next.len())));
     }
     while missing.peek().is_some() {
         let mut slice = blank.clone();
         slice.address_type.clone_from(address_type);
         slice.ports = wire_ports(ports);
-        slice.endpoints = Some(missing.by_ref().take(PER_SLICE_MAX).collect());
+        slice.endpoints = Some(missing.by_ref().take(PER_SLICE_MAX).cloned().collect());
         plan.create.push(slice);
     }
     finish_group(kept, blank, address_type, ports, endpoints.is_empty(), plan);
@@ -138,7 +132,7 @@ fn plan_group(
 /// Writes changed slices and deletes empty ones. If no other would remain, one empty slice stays to show that there are
 /// no endpoints.
 fn finish_group(
-    kept: Vec<(EndpointSlice, EndpointSlice)>,
+    kept: Vec<KeptSlice<'_>>,
     blank: &EndpointSlice,
     address_type: &str,
     ports: &[ResolvedPort],
@@ -146,16 +140,21 @@ fn finish_group(
     plan: &mut EndpointSlicePlan,
 ) {
     let mut placeholder = !nothing;
-    for (old, mut next) in kept {
-        let empty = next.endpoints.as_ref().is_none_or(Vec::is_empty);
-        if empty && placeholder {
-            plan.delete.push(old);
+    for (old, endpoints) in kept {
+        if endpoints.is_empty() && placeholder {
+            plan.delete.push(old.clone());
             continue;
         }
-        placeholder |= empty;
+        placeholder |= endpoints.is_empty();
+        let (metadata, address_type, ports) = (old.metadata.clone(), old.address_type.clone(), old.ports.clone());
+        let mut next = EndpointSlice { metadata, address_type, ports, endpoints: None };
         dress(&mut next, blank);
-        if !crate::template::equal(&old, &next) {
-            plan.update.push(next);
+        let present = old.endpoints.as_deref().unwrap_or_default();
+        let is_same = present.len() == endpoints.len()
+            && present.iter().zip(&endpoints).all(|(old, new)| template::equal(old, new))
+            && template::equal(&old.metadata, &next.metadata);
+        if !is_same {
+            plan.update.push(EndpointSlice { endpoints: Some(endpoints.into_iter().cloned().collect()), ..next });
         }
     }
     if !placeholder {
@@ -251,44 +250,44 @@ mod tests {
     #[test]
     fn slices_fill_up_and_then_more_are_made() {
         let all: Vec<_> = (0..250).map(|i| endpoint(i, true)).collect();
-        let first = plan(&wanted(80, all.clone()), Vec::new(), &blank());
+        let first = plan(&wanted(80, all.clone()), &[] as &[EndpointSlice], &blank());
         assert_eq!(sizes(&first.create), [100, 100, 50]);
         // No change: nothing is written.
-        let same = plan(&wanted(80, all.clone()), first.create.clone(), &blank());
+        let same = plan(&wanted(80, all.clone()), &first.create, &blank());
         assert_eq!((same.create.len(), same.update.len(), same.delete.len()), (0, 0, 0));
         // One became unready: one slice is written.
         let mut changed = all.clone();
         changed[7] = endpoint(7, false);
-        assert_eq!(plan(&wanted(80, changed), first.create.clone(), &blank()).update.len(), 1);
+        assert_eq!(plan(&wanted(80, changed), &first.create, &blank()).update.len(), 1);
         // One endpoint was replaced: a single write.
         let mut moved = all;
         moved[7] = endpoint(300, true);
-        let next = plan(&wanted(80, moved), first.create.clone(), &blank());
+        let next = plan(&wanted(80, moved), &first.create, &blank());
         assert_eq!((next.create.len(), sizes(&next.update), next.delete.len()), (0, vec![100], 0));
         // No endpoints left: one empty slice stays.
-        let none = plan(&wanted(80, Vec::new()), first.create, &blank());
+        let none = plan(&wanted(80, Vec::new()), &first.create, &blank());
         assert_eq!((none.create.len(), sizes(&none.update), none.delete.len()), (0, vec![0], 2));
     }
 
     #[test]
     fn nothing_is_said_by_one_empty_slice() {
-        let plan = plan(&wanted(80, Vec::new()), Vec::new(), &blank());
+        let plan = plan(&wanted(80, Vec::new()), &[] as &[EndpointSlice], &blank());
         assert_eq!(sizes(&plan.create), [0]);
     }
 
     #[test]
     fn a_slice_is_reused_for_other_ports() {
-        let first = plan(&wanted(80, vec![endpoint(1, true)]), Vec::new(), &blank());
-        let next = plan(&wanted(81, vec![endpoint(1, true)]), first.create, &blank());
+        let first = plan(&wanted(80, vec![endpoint(1, true)]), &[] as &[EndpointSlice], &blank());
+        let next = plan(&wanted(81, vec![endpoint(1, true)]), &first.create, &blank());
         assert_eq!((sizes(&next.create), next.update.len(), sizes(&next.delete)), (vec![], 1, vec![]));
     }
 
     #[test]
     fn new_labels_are_written_to_every_slice() {
-        let first = plan(&wanted(80, vec![endpoint(1, true)]), Vec::new(), &blank());
+        let first = plan(&wanted(80, vec![endpoint(1, true)]), &[] as &[EndpointSlice], &blank());
         let mut relabeled = blank();
         relabeled.metadata.labels.as_mut().unwrap().insert("c".into(), "d".into());
-        let next = plan(&wanted(80, vec![endpoint(1, true)]), first.create, &relabeled);
+        let next = plan(&wanted(80, vec![endpoint(1, true)]), &first.create, &relabeled);
         assert_eq!(next.update[0].metadata.labels, relabeled.metadata.labels);
     }
 }

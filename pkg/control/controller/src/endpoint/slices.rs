@@ -130,15 +130,11 @@ impl EndpointSliceController {
         if !self.expectations.satisfied(&key) {
             return Ok(None);
         }
-        let existing = self.slices.get(&key.to_string());
-        let existing: Vec<EndpointSlice> = existing
-            .iter()
-            .filter(|slice| is_managed_by(slice, MANAGER) && slice.metadata.deletion_timestamp.is_none())
-            .map(|slice| (**slice).clone())
-            .collect();
+        let mut existing = self.slices.get(&key.to_string());
+        existing.retain(|slice| is_managed_by(slice, MANAGER) && slice.metadata.deletion_timestamp.is_none());
         let pods = super::selected(&service, &self.pods);
         let wanted = self.wanted(&service, &pods);
-        let plan = slice_plan::plan(&wanted, existing, &blank(&service));
+        let plan = slice_plan::plan(&wanted, &existing, &blank(&service));
         let prefix = format!("{}-", key.name);
         super::slices_apply::apply(&self.context, &self.expectations, &key, &prefix, plan).await?;
         Ok(None)

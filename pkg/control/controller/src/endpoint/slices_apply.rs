@@ -42,9 +42,9 @@ pub(super) async fn apply(
     let updates = plan.update.iter().map(|slice| {
         let api = &api;
         async move {
-            match api.replace(slice.name(), &PostParams::default(), slice).await {
+            match api.replace(slice.name(), &PostParams::default(), slice).unread().await {
                 Err(error) if is_not_found(&error) => Ok(()),
-                outcome => outcome.map(|_| ()),
+                outcome => outcome,
             }
         }
     });
