@@ -18,6 +18,8 @@ pub struct ObjectChanges {
     pub policies: bool,
     /// Ports or addresses of Services, which only Gateways depend on.
     pub service_ports: bool,
+    /// The namespaces with other labels, which only the routes in them depend on.
+    pub relabelled: HashSet<String>,
     /// The Services that have come or gone, or have other ports or annotations.
     pub redefined: HashSet<ObjectKey>,
     pub services: HashSet<ObjectKey>,

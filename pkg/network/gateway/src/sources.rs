@@ -90,7 +90,9 @@ impl IngressSources {
         let has_acme = config.acme.is_some();
         let handlers = (
             on_change(&services, pending, |changes, change| {
-                let facts = [&change.old, &change.new].map(|side| side.as_ref().map(|s| (&s.spec, &s.status)));
+                let on_nodes =
+                    [&change.old, &change.new].map(|side| side.as_ref().filter(|s| s.spec.kind != "ClusterIP"));
+                let facts = on_nodes.map(|side| side.map(|s| (&s.spec, &s.status)));
                 changes.service_ports |= facts[0] != facts[1];
                 let [old, new] =
                     [&change.old, &change.new].map(|side| side.as_ref().map(|s| (&s.spec, &s.metadata.annotations)));

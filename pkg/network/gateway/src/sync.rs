@@ -3,7 +3,7 @@
 mod certificates;
 mod gateways;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -83,6 +83,8 @@ pub struct RouteController {
     self_signed: Arc<CertifiedKey>,
     gateway_api: GatewayApi,
     has_gateways: bool,
+    /// The namespaces whose labels the last plan has read.
+    labels_read: HashSet<String>,
     /// Whether the start has stopped waiting for the objects of the Gateway API, and they are still unknown.
     is_partial: bool,
     /// The addresses of the nodes that Gateways have chosen.
@@ -117,6 +119,7 @@ impl RouteController {
         Ok(Self {
             gateway_api: GatewayApi::new(config.clone(), &pending, patches),
             has_gateways: false,
+            labels_read: HashSet::new(),
             chosen_addresses: Vec::new(),
             is_partial: false,
             self_signed: default_certificate::load_or_issue(config.default_certificate.as_deref())?,
@@ -227,6 +230,7 @@ impl RouteController {
         changes.routes
             || !namespaces.is_empty()
             || (changes.policies && self.compiled.has_dependent())
+            || !changes.relabelled.is_disjoint(&self.labels_read)
             || (changes.service_ports && self.has_gateways)
     }
 

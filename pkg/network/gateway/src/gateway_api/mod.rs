@@ -141,7 +141,7 @@ impl GatewayApi {
             let handlers = (
                 on_change(&namespaces, &self.pending, |changes, change| {
                     let labels = [&change.old, &change.new].map(|side| side.as_ref().map(|n| &n.metadata.labels));
-                    changes.routes |= labels[0] != labels[1];
+                    changes.relabelled.extend((labels[0] != labels[1]).then(|| change.key.name.to_string()));
                 }),
                 on_change(&nodes, &self.pending, |changes, change| {
                     let statuses = [&change.old, &change.new].map(|side| side.as_ref().map(|n| &n.status));

@@ -1,6 +1,6 @@
 //! The step of an update that plans the Gateways.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use client::ObjectKey;
@@ -8,6 +8,7 @@ use gateway_proxy::backend::{Backend, BackendPort};
 use gateway_proxy::certificates::ServerNames;
 use gateway_proxy::site::ListenerAddress;
 use gateway_proxy::types::Service;
+use parking_lot::Mutex;
 use regex::bytes::Regex;
 
 use super::RouteController;
@@ -36,7 +37,8 @@ impl RouteController {
         used_ports.extend(of_ingresses);
         let certificates = &mut self.certificates;
         let gateway_api = &self.gateway_api;
-        GatewayPlan::new(
+        let labels_read = Mutex::new(HashSet::new());
+        let plan = GatewayPlan::new(
             snapshot,
             GatewayPlanInputs {
                 addresses: &addresses,
@@ -46,10 +48,15 @@ impl RouteController {
                 find_certificate: &mut |key| {
                     certificates.get(key, sources.and_then(|sources| sources.secrets.get_key(key)).as_deref())
                 },
-                find_labels: &|namespace| gateway_api.labels(namespace),
+                find_labels: &|namespace| {
+                    labels_read.lock().insert(namespace.to_owned());
+                    gateway_api.labels(namespace)
+                },
                 backends: &mut RouteBackends { sources, backends: &mut self.backends, prepared: &mut self.prepared },
             },
-        )
+        );
+        self.labels_read = labels_read.into_inner();
+        plan
     }
 }
 
