@@ -5,9 +5,13 @@ use std::fmt::Display;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use futures::task::AtomicWaker;
 use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -90,6 +94,36 @@ impl Shutdown {
     pub async fn drained(&self, limit: Duration) -> bool {
         self.tasks.close();
         tokio::time::timeout(limit, self.tasks.wait()).await.is_ok()
+    }
+}
+
+/// Polls a future only when it has asked for that. A connection's task wakes for every message, and would each time
+/// take the locks of all its signals and timers.
+pub async fn when_woken<F: Future>(future: F) -> F::Output {
+    let mut future = std::pin::pin!(future);
+    let signal = Arc::new(WakeSignal { is_due: AtomicBool::new(true), task: AtomicWaker::new() });
+    let (waker, mut registered) = (Waker::from(signal.clone()), None::<Waker>);
+    std::future::poll_fn(|context| {
+        let is_known = registered.as_ref().is_some_and(|known| known.will_wake(context.waker()));
+        if is_known && !signal.is_due.load(Ordering::Acquire) {
+            return Poll::Pending;
+        }
+        signal.is_due.store(false, Ordering::SeqCst);
+        signal.task.register(registered.insert(context.waker().clone()));
+        future.as_mut().poll(&mut Context::from_waker(&waker))
+    })
+    .await
+}
+
+struct WakeSignal {
+    is_due: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl Wake for WakeSignal {
+    fn wake(self: Arc<Self>) {
+        self.is_due.store(true, Ordering::SeqCst);
+        self.task.wake();
     }
 }
 
@@ -186,6 +220,23 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_waiting_future_is_polled_only_when_it_is_woken() {
+        let (sender, mut receiver) = tokio::sync::oneshot::channel();
+        let mut polls = 0;
+        let waiting = when_woken(std::future::poll_fn(|context| {
+            polls += 1;
+            receiver.poll_unpin(context)
+        }));
+        let busy = async {
+            for _ in 0..10 {
+                tokio::task::yield_now().await;
+            }
+            sender.send(7).unwrap();
+        };
+        assert_eq!((tokio::join!(waiting, busy).0, polls), (Ok(7), 2));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_panicking_loop_is_started_again() {

@@ -21,17 +21,8 @@ use tokio_rustls::client::TlsStream;
 use crate::connection::watch_over;
 
 /// The kernel would repeat its first packet after this time. An attempt at another endpoint has better chances.
-const DEFAULT_LIMIT: Duration = Duration::from_secs(1);
+pub const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 const OUTSIDE_LIMIT: Duration = Duration::from_secs(5);
-
-tokio::task_local! {
-    /// The route's own time for connecting. The pools of connections pass only an address on to the dialer.
-    pub static CONNECT_LIMIT: Option<Duration>;
-}
-
-pub fn connect_limit() -> Duration {
-    CONNECT_LIMIT.try_with(|limit| *limit).ok().flatten().unwrap_or(DEFAULT_LIMIT)
-}
 
 /// Says why a reference may not lead to an address. The answer follows the cluster's objects, so each request asks.
 pub struct DestinationCheck(pub Box<dyn Fn(SocketAddr) -> Option<String> + Send + Sync>);
@@ -114,9 +105,9 @@ pub enum Dialer {
 }
 
 impl Dialer {
-    pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        let (identity, limit) = match self {
-            Self::Endpoints(identity) => (identity, connect_limit()),
+    pub async fn connect(&self, address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
+        let identity = match self {
+            Self::Endpoints(identity) => identity,
             Self::Outside(_) if is_of_machine(address.ip()) => {
                 return Err(io::Error::other("loopback and link-local addresses are not allowed"));
             }
@@ -124,7 +115,7 @@ impl Dialer {
                 if let Some(refusal) = identity.outside_check.load().as_ref().and_then(|check| check.0(address)) {
                     return Err(io::Error::other(refusal));
                 }
-                (identity, OUTSIDE_LIMIT)
+                identity
             }
         };
         let socket = identity.socket_to(address.ip()).await?;
@@ -137,7 +128,7 @@ impl Dialer {
         let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
         let mut failure = io::Error::other("the name has no address");
         for address in tokio::net::lookup_host((url.host().unwrap_or_default().trim_matches(['[', ']']), port)).await? {
-            match self.connect(address).await {
+            match self.connect(address, OUTSIDE_LIMIT).await {
                 Ok(stream) => return Ok(TokioIo::new(stream)),
                 Err(error) => failure = error,
             }
@@ -197,8 +188,8 @@ mod tests {
     async fn a_url_of_an_ingress_cannot_reach_the_servers_loopback() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        assert!(Dialer::Endpoints(Arc::default()).connect(address).await.is_ok());
-        let refused = Dialer::Outside(Arc::default()).connect(address).await.unwrap_err();
+        assert!(Dialer::Endpoints(Arc::default()).connect(address, CONNECT_LIMIT).await.is_ok());
+        let refused = Dialer::Outside(Arc::default()).connect(address, OUTSIDE_LIMIT).await.unwrap_err();
         assert_eq!(refused.to_string(), "loopback and link-local addresses are not allowed");
     }
 }

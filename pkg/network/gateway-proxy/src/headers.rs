@@ -2,7 +2,8 @@
 //! See <https://www.rfc-editor.org/rfc/rfc9112>.
 
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, FORWARDED, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, FORWARDED, HeaderName, HeaderValue, PROXY_AUTHORIZATION, TE,
+    TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, Version};
 
@@ -61,30 +62,23 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }
-    let named: Vec<HeaderName> = headers
-        .get_all(CONNECTION)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .filter_map(|name| name.trim().parse().ok())
-        .collect();
-    for name in named.iter().chain(&HOP_BY_HOP) {
+    let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    let named = values.flat_map(|value| value.split(',')).filter_map(|name| name.trim().parse().ok());
+    let present = headers.keys().filter(|name| HOP_BY_HOP.contains(name)).cloned();
+    for name in Vec::from_iter(present.chain(named)) {
         headers.remove(name);
     }
 }
 
 /// Prepares a request's headers for a backend. Statements of the client about its own origin are replaced.
 pub fn rewrite(headers: &mut HeaderMap, host: Option<&HeaderValue>, origin: &ClientConnection) {
-    let accepts_trailers = has_token(headers, &TE, "trailers");
-    remove_hop_by_hop(headers);
-    headers.remove(http::header::PROXY_AUTHORIZATION);
-    // The proxy itself tells the client to continue.
-    headers.remove(EXPECT);
-    if accepts_trailers {
-        headers.insert(TE, HeaderValue::from_static("trailers"));
+    // Most requests have none of these, and a look at each name is cheaper than a search for each.
+    let is_affected =
+        |name: &HeaderName| HOP_BY_HOP.contains(name) || [PROXY_AUTHORIZATION, EXPECT].contains(name) || is_claim(name);
+    if headers.keys().any(is_affected) {
+        remove_unforwarded(headers);
     }
     join_cookies(headers);
-    remove_claims(headers);
     headers.reserve(5);
     if let Ok(client) = HeaderValue::try_from(origin.client.to_string()) {
         headers.insert(REAL_IP, client.clone());
@@ -97,19 +91,26 @@ pub fn rewrite(headers: &mut HeaderMap, host: Option<&HeaderValue>, origin: &Cli
     }
 }
 
-/// Removes forwarding headers, also with underscores: many servers turn both forms into the same variable.
-fn remove_claims(headers: &mut HeaderMap) {
-    let is_claim = |name: &&HeaderName| {
-        let name = name.as_str();
-        // Most headers end the comparison at the first letter.
-        name.starts_with(['x', 'f']) && {
-            let name = name.replace('_', "-");
-            name.starts_with("x-forwarded-") || name == REAL_IP.as_str() || name == FORWARDED.as_str()
-        }
-    };
-    let claims: Vec<HeaderName> = headers.keys().filter(is_claim).cloned().collect();
-    for name in claims {
+fn remove_unforwarded(headers: &mut HeaderMap) {
+    let accepts_trailers = has_token(headers, &TE, "trailers");
+    remove_hop_by_hop(headers);
+    // The proxy itself tells the client to continue.
+    let claims = headers.keys().filter(|name| is_claim(name)).cloned();
+    for name in Vec::from_iter(claims.chain([PROXY_AUTHORIZATION, EXPECT])) {
         headers.remove(name);
+    }
+    if accepts_trailers {
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+    }
+}
+
+/// Whether it is a forwarding header, also with underscores: many servers turn both forms into the same variable.
+fn is_claim(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    // Most headers end the comparison at the first letter.
+    name.starts_with(['x', 'f']) && {
+        let name = name.replace('_', "-");
+        name.starts_with("x-forwarded-") || name == REAL_IP.as_str() || name == FORWARDED.as_str()
     }
 }
 

@@ -59,8 +59,8 @@ impl Http1Pool {
         std::iter::from_fn(|| all.pop()).find(is_usable).map(|(sender, _)| sender)
     }
 
-    pub async fn connect(&self, (address, is_tls): Endpoint) -> io::Result<SendRequest<RequestBody>> {
-        let stream = self.dialer.connect(address).await?;
+    pub async fn connect(&self, (address, is_tls): Endpoint, limit: Duration) -> io::Result<SendRequest<RequestBody>> {
+        let stream = self.dialer.connect(address, limit).await?;
         if is_tls { handshake(with_tls(stream, address, b"http/1.1").await?).await } else { handshake(stream).await }
     }
 
@@ -75,6 +75,8 @@ async fn handshake(
     let mut builder = Builder::new();
     builder
         .max_headers(HEADER_LINES_MAX)
+        // Most requests are only a head, for which the kernel takes the longer way with writev.
+        .writev(false)
         // Old devices know `Content-Length` and `SOAPAction` only in this spelling.
         .preserve_header_case(true)
         .title_case_headers(true)

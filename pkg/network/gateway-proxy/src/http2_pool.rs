@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -48,7 +49,12 @@ impl Http2Pool {
     }
 
     /// Returns a connection with a free stream, which is occupied as long as the caller keeps the [`Stream`].
-    pub async fn open(&self, address: SocketAddr, is_tls: bool) -> io::Result<(SendRequest<RequestBody>, Stream)> {
+    pub async fn open(
+        &self,
+        address: SocketAddr,
+        is_tls: bool,
+        limit: Duration,
+    ) -> io::Result<(SendRequest<RequestBody>, Stream)> {
         let connections = self.all.lock().entry((address, is_tls)).or_default().clone();
         let mut connections = connections.lock().await;
         connections.retain(|connection| !connection.sender.is_closed());
@@ -56,7 +62,7 @@ impl Http2Pool {
             return Ok((connection.sender.clone(), connection.streams.clone()));
         }
         self.forget_closed();
-        let stream = self.dialer.connect(address).await?;
+        let stream = self.dialer.connect(address, limit).await?;
         let sender = if is_tls {
             handshake(with_tls(stream, address, b"h2").await?, address).await
         } else {

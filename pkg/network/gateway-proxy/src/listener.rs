@@ -10,6 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use component_base::Shutdown;
 use component_base::http::{ConnectionActivity, ConnectionSlot, ConnectionSlots, TrackedBody, WriteTimeoutSocket};
+use component_base::task::when_woken;
 use http::{Request, StatusCode};
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -256,7 +257,8 @@ impl ListenerState {
                 if is_upgrade || crate::headers::is_grpc(response.headers()) {
                     running.be_patient(is_upgrade);
                 }
-                let is_whole = response.body().is_end_stream();
+                // With HTTP/1, a client that stops reading stalls the socket, which has its own limit.
+                let is_whole = !is_http2 || response.body().is_end_stream();
                 Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, is_whole, running)))
             }
         });
@@ -268,6 +270,7 @@ impl ListenerState {
             let connection = pin!(self.http1.serve_connection(stream, service).with_upgrades());
             let finish = http1::UpgradeableConnection::graceful_shutdown;
             tokio::select! {
+                biased;
                 ended = listener_handle.drive(connection, finish, activity, agent) => ended,
                 Err(_) = tokio::time::timeout(HEAD_LIMIT, has_head.notified()) => Ok(()),
             }
@@ -297,8 +300,9 @@ impl ListenerHandle {
             }
         };
         tokio::select! {
+            biased;
             ended = activity.drive(connection, finish, HEAD_LIMIT, end) => ended.unwrap_or(Ok(())),
-            () = drained => Ok(()),
+            () = when_woken(drained) => Ok(()),
         }
     }
 }

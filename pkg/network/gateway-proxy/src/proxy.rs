@@ -327,7 +327,7 @@ impl Proxy {
         } else {
             self.mirror(rule.filters.mirrors.iter().chain(&target.filters.mirrors), &parts, &body);
         }
-        let forwarded = pin!(self.forward(destination, parts, body, rule));
+        let forwarded = pin!(self.forward(destination, &parts, body, rule));
         let (response, endpoint) = match rule.request_limit {
             None => forwarded.await?,
             Some(limit) => tokio::time::timeout(limit, forwarded).await.unwrap_or(Err(RequestRefusal::SLOW))?,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::raw::root_cause;
 use component_base::http::Client;
+use futures::future::Either;
 use http::header::{HOST, TRANSFER_ENCODING};
 use http::uri::{PathAndQuery, Scheme, Uri};
 use http::{HeaderValue, Request, Response, Version};
@@ -15,7 +16,7 @@ use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::backend::BackendProtocol;
-use crate::dialer::{Dialer, SourceIdentity, connect_limit};
+use crate::dialer::{Dialer, SourceIdentity};
 use crate::http1_pool::{Http1Pool, IDLE_LIMIT};
 use crate::http2_pool::Http2Pool;
 use crate::request_body::{BoxError, RequestBody};
@@ -78,41 +79,42 @@ impl BackendTransport {
         Ok(response.map(|body| ResponseBody::Backend { body, _share: PoolShare::None }))
     }
 
-    /// Sends a request and waits for the head of its response, at most for `limit`.
-    pub async fn send(
+    /// Sends a request and waits for the head of its response. Only the time to connect has a limit here.
+    ///
+    /// Every request moves this future several times, so it nests no other, and the rare parts stay out of it.
+    pub fn send(
         &self,
         address: SocketAddr,
         protocol: BackendProtocol,
         request: Request<RequestBody>,
-        limit: Duration,
-    ) -> Result<Response<ResponseBody>, SendError> {
-        let sending = async {
-            match protocol {
-                BackendProtocol::Http1 | BackendProtocol::Https => {
-                    self.send_http1(address, protocol == BackendProtocol::Https, request).await
-                }
-                // Every request moves its future several times, so the rare parts stay out of it.
-                BackendProtocol::Http2 => Box::pin(self.send_http2(Scheme::HTTP, address, request)).await,
-                BackendProtocol::Http2Tls => Box::pin(self.send_http2(Scheme::HTTPS, address, request)).await,
+        connect_limit: Duration,
+    ) -> impl Future<Output = Result<Response<ResponseBody>, SendError>> {
+        let is_tls = matches!(protocol, BackendProtocol::Https | BackendProtocol::Http2Tls);
+        match protocol {
+            BackendProtocol::Http1 | BackendProtocol::Https => {
+                Either::Left(self.send_http1(address, is_tls, request, connect_limit))
             }
-        };
-        tokio::time::timeout(limit, sending).await.unwrap_or(Err(SendError::Slow))
+            BackendProtocol::Http2 | BackendProtocol::Http2Tls => {
+                Either::Right(Box::pin(self.send_http2(address, is_tls, request, connect_limit)))
+            }
+        }
     }
 
     async fn send_http2(
         &self,
-        scheme: Scheme,
         address: SocketAddr,
+        is_tls: bool,
         mut request: Request<RequestBody>,
+        connect_limit: Duration,
     ) -> Result<Response<ResponseBody>, SendError> {
-        let is_tls = scheme == Scheme::HTTPS;
+        let scheme = if is_tls { Scheme::HTTPS } else { Scheme::HTTP };
         // In HTTP/2, the host is a part of the target.
         let host = request.headers_mut().remove(HOST);
         let host = host.and_then(|host| host.to_str().map(str::to_owned).ok());
         *request.uri_mut() = target(request.uri(), scheme, &host.unwrap_or_else(|| address.to_string()))?;
         *request.version_mut() = Version::HTTP_2;
         // The limit includes the wait for others that connect to the same endpoint.
-        let opened = tokio::time::timeout(connect_limit(), self.http2.open(address, is_tls)).await;
+        let opened = tokio::time::timeout(connect_limit, self.http2.open(address, is_tls, connect_limit)).await;
         let opened = opened.map_err(|error| SendError::Unreachable(error.into()))?;
         let (mut sender, stream) = opened.map_err(|error| SendError::Unreachable(error.into()))?;
         sender.ready().await.map_err(|error| SendError::Unreachable(error.into()))?;
@@ -128,6 +130,7 @@ impl BackendTransport {
         address: SocketAddr,
         is_tls: bool,
         mut request: Request<RequestBody>,
+        connect_limit: Duration,
     ) -> Result<Response<ResponseBody>, SendError> {
         prepare_http1(&mut request, address);
         let endpoint = (address, is_tls);
@@ -136,7 +139,7 @@ impl BackendTransport {
             let is_new = idle.is_none();
             let mut sender = match idle {
                 Some(sender) => sender,
-                None => Box::pin(self.http1.connect(endpoint))
+                None => Box::pin(self.http1.connect(endpoint, connect_limit))
                     .await
                     .map_err(|error| SendError::Unreachable(error.into()))?,
             };

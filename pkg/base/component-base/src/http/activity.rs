@@ -18,6 +18,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep};
 
+use crate::task::when_woken;
+
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The state of one connection.
@@ -153,11 +155,16 @@ impl ConnectionActivity {
         end: impl Future<Output = ()>,
     ) -> Option<C::Output> {
         let mut streams = std::pin::pin!(self.watch_streams());
+        let due = async {
+            tokio::select! {
+                () = end => {}
+                () = self.idle(idle) => {}
+                () = streams.as_mut() => {}
+            }
+        };
         tokio::select! {
             ended = connection.as_mut() => return Some(ended),
-            () = end => {}
-            () = self.idle(idle) => {}
-            () = streams.as_mut() => {}
+            () = when_woken(due) => {}
         }
         finish(connection.as_mut());
         let ignored = async {

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::ConnectionActivity;
+use crate::task::when_woken;
 
 /// Finding idle connections looks at all, so this part of them goes at once.
 const EVICTED_SHARE: usize = 20;
@@ -57,7 +58,10 @@ impl ConnectionSlots {
 impl ConnectionSlot {
     /// Runs the work of the connection, until another one takes the slot.
     pub async fn hold(&self, work: impl Future<Output = ()>) {
-        self.evicted.run_until_cancelled(work).await;
+        tokio::select! {
+            () = when_woken(self.evicted.cancelled()) => {}
+            () = work => {}
+        }
     }
 }
 

@@ -58,13 +58,14 @@ impl Proxy {
     pub(super) async fn forward(
         &self,
         Destination { backend, pinned }: Destination<'_>,
-        parts: Parts,
+        parts: &Parts,
         body: RequestBody,
         rule: &Rule,
     ) -> Result<(Response<ResponseBody>, SocketAddr), RequestRefusal> {
         backend.refresh().await;
         let limit = rule.attempt_limit.unwrap_or(RESPONSE_LIMIT);
-        let limits = rule.limits;
+        let limits = &rule.limits;
+        let connect_limit = limits.connect.unwrap_or(CONNECT_LIMIT);
         let first = if pinned.is_some() { 0 } else { backend.next() };
         let may_repeat = parts.method.is_idempotent();
         let mut outcome = RequestRefusal(StatusCode::SERVICE_UNAVAILABLE, "no endpoint of the Service is ready");
@@ -77,15 +78,14 @@ impl Proxy {
                 tried.is_empty() && endpoints.permits(*pod) && !endpoints.is_avoided(*pod, &unreachable.borrow())
             });
             let Some(address) = kept.or_else(|| endpoints.choose(first, &tried, &unreachable.borrow())) else { break };
-            let request = Request::from_parts(parts.clone(), body.clone());
-            let sending =
-                CONNECT_LIMIT.scope(limits.connect, self.transport.send(address, endpoints.protocol, request, limit));
+            let request = || Request::from_parts(parts.clone(), body.clone());
             let error = tokio::select! {
                 biased;
-                sent = sending => match sent {
+                sent = self.transport.send(address, endpoints.protocol, request(), connect_limit) => match sent {
                     Ok(response) => return Ok((response, address)),
                     Err(error) => error,
                 },
+                () = tokio::time::sleep(limit) => SendError::Slow,
                 () = body.until_overdue(limits.send, limits.read) => SendError::Slow,
                 // An open connection to a dead machine would stay silent for many minutes.
                 Ok(_) = unreachable.wait_for(|nodes| endpoints.is_avoided(address, nodes)) => {
@@ -124,7 +124,7 @@ impl Proxy {
             let request = Request::from_parts(parts.clone(), body.copied());
             self.shutdown.spawn(async move {
                 let sending = async {
-                    let response = transport.send(address, endpoints.protocol, request, MIRROR_LIMIT).await?;
+                    let response = transport.send(address, endpoints.protocol, request, CONNECT_LIMIT).await?;
                     let mut body = response.into_body();
                     // Reading to the end lets the connection be used again.
                     while let Some(Ok(_)) = body.frame().await {}
@@ -150,7 +150,7 @@ impl Proxy {
         let mut tried = Vec::new();
         while tried.len() < ATTEMPTS_MAX {
             let address = backend.endpoints().choose(first, &tried, &self.peers.unreachable())?;
-            match CONNECT_LIMIT.scope(rule.limits.connect, dialer.connect(address)).await {
+            match dialer.connect(address, rule.limits.connect.unwrap_or(CONNECT_LIMIT)).await {
                 Ok(mut endpoint) => {
                     return tokio::io::copy_bidirectional(&mut stream, &mut endpoint).await.ok().map(drop);
                 }

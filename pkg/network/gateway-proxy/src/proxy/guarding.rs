@@ -106,7 +106,7 @@ impl Proxy {
                     return Err(FAILED);
                 }
                 let (parts, body) = question.into_parts();
-                Ok(self.forward(Destination::any_of(backend), parts, body, &Rule::default()).await?.0)
+                Ok(self.forward(Destination::any_of(backend), &parts, body, &Rule::default()).await?.0)
             }
             ExternalAuthTarget::OwnHost => {
                 let found = self.routes.load().find_decider(asked.origin, asked.name, &question, &asker.variables)?;
@@ -133,7 +133,7 @@ impl Proxy {
                     &found.rule,
                     target,
                 )?;
-                Ok(self.forward(Destination::any_of(backend), parts, body, &found.rule).await?.0)
+                Ok(self.forward(Destination::any_of(backend), &parts, body, &found.rule).await?.0)
             }
             ExternalAuthTarget::Outside => self.transport.send_outside(question).await.map_err(|error| {
                 if client::should_log("authentication service") {
