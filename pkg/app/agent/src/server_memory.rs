@@ -3,6 +3,9 @@
 use std::path::Path;
 
 const BYTES_MAX: i64 = 512 << 20;
+/// The system, Coracle and containerd need about half of this, and their code the rest. With less, the kernel would drop that
+/// code and read it again and again, long before the pods meet their limit.
+const BYTES_MIN: i64 = 192 << 20;
 
 pub fn reserved_bytes(data_dir: &Path, capacity: i64) -> i64 {
     if data_dir.join(migrations::NO_RESERVED_MEMORY).exists() {
@@ -10,8 +13,9 @@ pub fn reserved_bytes(data_dir: &Path, capacity: i64) -> i64 {
         return 0;
     }
 
-    let tenth_in_mib = (capacity / 10) >> 20;
-    (tenth_in_mib << 20).min(BYTES_MAX)
+    // The smallest machines must still have room for a pod.
+    let bytes = (capacity / 10).clamp(BYTES_MIN, BYTES_MAX).min(capacity / 5 * 2);
+    bytes >> 20 << 20
 }
 
 #[cfg(test)]
@@ -19,9 +23,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_keeps_a_tenth_up_to_a_limit_unless_its_directory_says_otherwise() {
+    fn a_server_keeps_a_tenth_within_limits_unless_its_directory_says_otherwise() {
         let root = tempfile::tempdir().unwrap();
-        assert_eq!([2 << 30, 64 << 30].map(|capacity| reserved_bytes(root.path(), capacity)), [204 << 20, BYTES_MAX]);
+        let in_mib = |capacity: i64| reserved_bytes(root.path(), capacity << 20) >> 20;
+        assert_eq!([464, 1024, 2048, 65_536].map(in_mib), [185, 192, 204, 512]);
 
         std::fs::create_dir(root.path().join("agent")).unwrap();
         std::fs::write(root.path().join(migrations::NO_RESERVED_MEMORY), "").unwrap();

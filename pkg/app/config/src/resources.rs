@@ -28,7 +28,7 @@ pub struct ResourceOptions {
     #[arg(long, value_name = "COUNT", default_value_t = 110, add = MACHINE)]
     pub max_pods: u32,
     /// Resources that pods leave to Coracle and containerd, such as cpu=500m,memory=1Gi,ephemeral-storage=1Gi,pid=1000
-    /// [default: on a new server without --system-reserved, a tenth of the memory and at most 512Mi]
+    /// [default: on a new server without --system-reserved, a tenth of the memory, from 192Mi to 512Mi]
     #[arg(long, value_name = "LIST", add = MACHINE)]
     kube_reserved: Option<ReservedResources>,
     /// Resources that pods leave to the rest of the system
