@@ -81,8 +81,8 @@ impl TokenOptions {
 #[derive(Clone, Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct MemberOptions {
-    /// Create a cluster unless one has --vip. Give it once, to the first server; without it, a server with a token and
-    /// --vip or --server waits for its cluster
+    /// Create a new cluster, unless one answers at --vip. Give it once, to the first server. Without it, a server that has
+    /// a token, and --vip or --server, waits for its cluster
     #[arg(long, add = MACHINE)]
     pub cluster_init: bool,
     /// URL of a server whose cluster this server joins

@@ -20,7 +20,7 @@ pub async fn keep(found: &mut SnapshotSource, options: &RecoverOptions) {
     });
     let key_file = options.secrets_encryption_key_file.as_deref();
     match revocations::keep(&mut found.archive, newest.as_ref(), &options.places.data_dir, key_file) {
-        Ok(true) => eprintln!("note: the keys and tokens that were replaced or revoked after this state stay so"),
+        Ok(true) => eprintln!("note: keys and tokens that were replaced or revoked after this snapshot remain invalid"),
         Ok(false) => {}
         Err(error) => eprintln!("warning: cannot keep the later revocations: {error}. {REPEAT}"),
     }
