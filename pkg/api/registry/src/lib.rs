@@ -158,7 +158,7 @@ impl Registry {
     /// The current number of objects in a namespace. It reads none of them.
     pub fn count_in(&self, group: &str, plural: &str, namespace: &str) -> usize {
         let resource = self.resource(group, plural).filter(|resource| resource.namespaced);
-        resource.map_or(0, |resource| self.storage.count(&keys::prefix(&resource, Some(namespace))))
+        resource.map_or(0, |resource| self.count(&resource, Some(namespace)))
     }
 
     /// The current state of all objects of a resource; an empty namespace means all.

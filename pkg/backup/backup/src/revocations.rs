@@ -47,7 +47,7 @@ pub fn keep(
 /// Adds what only the store of the stopped server in `data_dir` knows. One that cannot be read must not prevent the restore.
 pub(crate) fn keep_those_of_store(archive: &mut Archive, data_dir: &Path) {
     let db = data_dir.join("server/db");
-    if bootstrap_tokens(&archive.state).next().is_some()
+    if !bootstrap_tokens(&archive.state).is_empty()
         && let Ok(Some(timeline)) = offline::owner(&db).map(|owner| owner?.timeline())
         && let Ok(store) = offline::salvage(&db)
     {
@@ -81,15 +81,16 @@ fn text_of<'a>(files: &'a Files, name: &str) -> &'a str {
     files.iter().find(|(own, _)| own == name).map_or("", |(_, text)| text)
 }
 
-fn bootstrap_tokens(state: &mvcc::Snapshot) -> impl Iterator<Item = Vec<u8>> {
+fn bootstrap_tokens(state: &mvcc::Snapshot) -> Vec<Vec<u8>> {
     let prefix = format!("{SECRETS}{}", bootstrap_token::SECRET_PREFIX);
-    Vec::from_iter(state.range(prefix.as_bytes(), None).map(|record| record.key().to_vec())).into_iter()
+    Vec::from_iter(state.range(prefix.as_bytes(), None).map(|record| record.key().to_vec()))
 }
 
 /// Drops the tokens of `coracle token create` that a later state lacks.
 fn drop_deleted_tokens(archive: &mut Archive, later: &Timeline, state: &mvcc::Snapshot) -> bool {
     let is_later = archive.header.timeline().compare(later) == Relation::Behind;
-    let deleted = Vec::from_iter(bootstrap_tokens(&archive.state).filter(|key| is_later && state.get(key).is_none()));
+    let mut deleted = bootstrap_tokens(&archive.state);
+    deleted.retain(|key| is_later && state.get(key).is_none());
     archive.state = archive.state.moved_on(archive.state.revision().get(), &deleted);
     archive.header.objects = archive.header.objects.saturating_sub(deleted.len() as u64);
     !deleted.is_empty()
