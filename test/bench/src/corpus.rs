@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use e2e::http::{Connection, Target};
@@ -12,6 +13,9 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::load::until;
+
+const UNKNOWN_KIND: &str = "the server lacks the kind";
 /// Projects that are installed at the same time.
 const INSTALLERS: usize = 4;
 const WINDOW_LOG: u32 = 27;
@@ -43,6 +47,18 @@ impl Corpus {
         let mut take = |name: &str| projects.remove(name).with_context(|| format!("the corpus lacks {name}"));
         let chosen = names.iter().map(|name| Ok(take(name)?.into_iter().filter_map(stopped).collect()));
         Ok(Self::of(chosen.collect::<anyhow::Result<Vec<_>>>()?.into_iter()))
+    }
+
+    /// Reads only the CRDs of a project.
+    pub fn read_definitions(directory: &Path, name: &str) -> anyhow::Result<Self> {
+        Ok(Self { others: Vec::new(), ..Self::read_stopped(directory, &[name])? })
+    }
+
+    /// The same objects in the namespaces of the copy with this number.
+    pub fn copy(self, number: usize) -> Self {
+        let earlier = std::iter::repeat_n(Vec::new(), number * self.others.len());
+        let definitions = if number == 0 { self.definitions } else { Vec::new() };
+        Self { definitions, others: earlier.chain(self.others).collect() }
     }
 
     /// The same objects so many times more, each time in other namespaces, without the definitions.
@@ -87,6 +103,35 @@ impl Corpus {
     }
 }
 
+/// The objects of all projects that have one kind. Workloads among them start no pods.
+pub struct Kind {
+    pub name: String,
+    pub definition: Option<Value>,
+    pub objects: Vec<Value>,
+}
+
+impl Kind {
+    /// The most frequent kind comes first.
+    pub fn read_all(directory: &Path) -> anyhow::Result<Vec<Self>> {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let (mut definitions, mut by_kind) = (HashMap::new(), BTreeMap::<_, Vec<Value>>::new());
+        for object in Corpus::projects(directory)?.into_values().flatten() {
+            if object["spec"]["versions"][0]["schema"].is_object() {
+                definitions
+                    .insert((text(&object["spec"]["group"]), text(&object["spec"]["names"]["kind"])), object.clone());
+            }
+            let group = text(&object["apiVersion"]).rsplit_once('/').map(|(group, _)| group.to_owned());
+            let objects = by_kind.entry((group.unwrap_or_default(), text(&object["kind"]))).or_default();
+            objects.extend(if object["kind"] == "Pod" { Some(object) } else { stopped(object) });
+        }
+        let kind =
+            |(key, objects): ((String, String), _)| Self { definition: definitions.remove(&key), name: key.1, objects };
+        let mut kinds = Vec::from_iter(by_kind.into_iter().map(kind));
+        kinds.sort_by_key(|kind| std::cmp::Reverse(kind.objects.len()));
+        Ok(kinds)
+    }
+}
+
 /// The object without anything that would break the cluster; `None` if nothing remains.
 fn harmless(mut object: Value) -> Option<Value> {
     let version = object["apiVersion"].as_str()?;
@@ -118,8 +163,10 @@ fn stopped(mut object: Value) -> Option<Value> {
 }
 
 async fn install(target: &Target, project: usize, objects: &[Value]) -> anyhow::Result<usize> {
-    let namespace = format!("project-{project}");
-    let mut installer = Installer { connection: target.connect().await?, discovery: HashMap::new(), namespace };
+    if objects.is_empty() {
+        return Ok(0);
+    }
+    let mut installer = Installer::new(target, format!("project-{project}")).await?;
     installer
         .apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": installer.namespace}}))
         .await?;
@@ -132,27 +179,69 @@ async fn install(target: &Target, project: usize, objects: &[Value]) -> anyhow::
     Ok(accepted)
 }
 
-struct Installer {
-    connection: Connection,
+pub struct Installer {
+    pub connection: Connection,
     /// The resources of each API version, by its path.
     discovery: HashMap<String, Value>,
     namespace: String,
 }
 
 impl Installer {
-    /// Returns false if the server refuses the object, or lacks its kind.
-    async fn apply(&mut self, object: &Value) -> anyhow::Result<bool> {
-        let Some(collection) = self.collection(object).await? else { return Ok(false) };
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        let path = format!("{collection}/{name}?fieldManager=bench&force=true");
-        let headers = [("accept", "application/json"), ("content-type", "application/apply-patch+yaml")];
-        let answer = self.connection.send_with(Method::PATCH, &path, &headers, object.to_string().into()).await?;
-        let is_accepted = answer.status().is_success();
-        answer.into_body().collect().await?;
-        Ok(is_accepted)
+    /// `namespace` is for the objects that name none.
+    pub async fn new(target: &Target, namespace: String) -> anyhow::Result<Self> {
+        Ok(Self { connection: target.connect().await?, discovery: HashMap::new(), namespace })
     }
 
-    async fn collection(&mut self, object: &Value) -> anyhow::Result<Option<String>> {
+    /// Returns false if the server refuses the object, or lacks its kind.
+    async fn apply(&mut self, object: &Value) -> anyhow::Result<bool> {
+        Ok(self.refusal_of(object).await?.is_none())
+    }
+
+    /// Tries for a while, because a new kind or the account of a new namespace may be late.
+    pub async fn insist_on(&mut self, object: &Value) -> anyhow::Result<()> {
+        let mut refusal = None;
+        let applying = until(Duration::from_secs(60), async || {
+            refusal = self.refusal_of(object).await?;
+            self.discovery.retain(|_, _| refusal.is_none());
+            Ok(refusal.is_none())
+        });
+        applying.await.with_context(|| format!("{}: {}", object["kind"], refusal.unwrap_or_default()))
+    }
+
+    pub async fn delete(&mut self, object: &Value) -> anyhow::Result<()> {
+        let path = self.path_of(object).await?.context(UNKNOWN_KIND)?;
+        self.connection.call(Method::DELETE, &path, "").await.map(drop)
+    }
+
+    /// The name of the objects' resource with its group, unless the server does not serve it soon.
+    pub async fn await_resource(&mut self, objects: &[Value]) -> Option<String> {
+        let mut found = None;
+        let finding = until(Duration::from_secs(3), async || {
+            self.discovery.clear();
+            for object in objects {
+                if let Some(path) = self.path_of(object).await? {
+                    let (plural, group) =
+                        (path.rsplit('/').nth(1), path.strip_prefix("/apis/").and_then(|it| it.split('/').next()));
+                    found = Some(Vec::from_iter(plural.into_iter().chain(group)).join("."));
+                    break;
+                }
+            }
+            Ok(found.is_some())
+        });
+        finding.await.ok().and(found)
+    }
+
+    pub async fn refusal_of(&mut self, object: &Value) -> anyhow::Result<Option<String>> {
+        let Some(path) = self.path_of(object).await? else { return Ok(Some(UNKNOWN_KIND.to_owned())) };
+        let path = format!("{path}?fieldManager=bench&force=true");
+        let headers = [("accept", "application/json"), ("content-type", "application/apply-patch+yaml")];
+        let answer = self.connection.send_with(Method::PATCH, &path, &headers, object.to_string().into()).await?;
+        let is_refused = !answer.status().is_success();
+        let body = answer.into_body().collect().await?.to_bytes();
+        Ok(is_refused.then(|| String::from_utf8_lossy(&body).into_owned()))
+    }
+
+    async fn path_of(&mut self, object: &Value) -> anyhow::Result<Option<String>> {
         let version = object["apiVersion"].as_str().unwrap_or_default();
         let root = format!("/{}/{version}", if version.contains('/') { "apis" } else { "api" });
         if root.parse::<hyper::Uri>().is_err() {
@@ -162,12 +251,13 @@ impl Installer {
             let (_, document) = self.connection.exchange(Method::GET, &root, "").await?;
             self.discovery.insert(root.clone(), serde_json::from_slice(&document).unwrap_or_default());
         }
+        let namespace = object["metadata"]["namespace"].as_str().unwrap_or(&self.namespace);
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let mut resources = self.discovery[&root]["resources"].as_array().into_iter().flatten();
         Ok(resources.find_map(|resource| {
             let plural = resource["name"].as_str().filter(|name| !name.contains('/'))?;
-            let scope =
-                if resource["namespaced"] == true { format!("/namespaces/{}", self.namespace) } else { "".into() };
-            (resource["kind"] == object["kind"]).then(|| format!("{root}{scope}/{plural}"))
+            let scope = if resource["namespaced"] == true { format!("/namespaces/{namespace}") } else { "".into() };
+            (resource["kind"] == object["kind"]).then(|| format!("{root}{scope}/{plural}/{name}"))
         }))
     }
 }

@@ -1,8 +1,9 @@
 //! Hollow nodes. Each has a kubelet's certificate and connection: it registers, renews its Lease, reports its status and
 //! that of its pods, and runs nothing.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -22,6 +23,7 @@ const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// A real node reports up to 50 images.
 const IMAGES: usize = 20;
+const FIRST_POD: Ipv4Addr = Ipv4Addr::new(10, 192, 0, 1);
 
 /// The observations of all nodes together.
 #[derive(Default)]
@@ -32,6 +34,8 @@ pub struct Tally {
     pub registered: AtomicU64,
     /// Connections that broke and calls that failed.
     pub failures: AtomicU64,
+    /// Addresses that pods have got.
+    addresses: AtomicU32,
     recording: AtomicBool,
     latencies: std::sync::Mutex<Vec<Duration>>,
 }
@@ -148,7 +152,8 @@ impl Node {
         } else if pod["metadata"]["deletionTimestamp"].is_string() {
             self.timed(connection, Method::DELETE, &path, fake_kubelet::removal(pod).to_string()).await?;
         } else if pod["status"]["phase"] == "Pending" {
-            let status = running(self.number).patch(pod).to_string();
+            let status =
+                running(self.number, self.tally.addresses.fetch_add(1, Ordering::Relaxed)).patch(pod).to_string();
             let (answer, _) = self.timed(connection, Method::PATCH, &format!("{path}/status"), status).await?;
             self.tally.running.fetch_add(answer.is_success().into(), Ordering::Relaxed);
         }
@@ -215,8 +220,9 @@ fn conditions() -> Value {
     ])
 }
 
-fn running(node: usize) -> Report {
+fn running(node: usize, pod: u32) -> Report {
     let now = Some(Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
-    let address = Some(address(node));
-    Report { started_at: now.clone(), changed_at: now, host_address: address.clone(), address, ..Report::default() }
+    let (host_address, address) =
+        (Some(address(node)), Some(Ipv4Addr::from_bits(FIRST_POD.to_bits() + pod).to_string()));
+    Report { started_at: now.clone(), changed_at: now, host_address, address, ..Report::default() }
 }

@@ -3,7 +3,7 @@
 mod limit;
 pub mod load;
 pub mod machine;
-mod meter;
+pub mod meter;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use self::meter::{Counters, peak_during};
 use crate::corpus::Corpus;
 use crate::report::Report;
 
-const PROJECTS: [&str; 14] = [
+pub const PROJECTS: [&str; 14] = [
     "argo-cd",
     "cert-manager",
     "cloudnative-pg",

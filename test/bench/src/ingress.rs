@@ -1,4 +1,4 @@
-//! The gateway beside nginx, with TLS. The two take turns, so that both meet the same moods of the machine.
+//! The gateway beside nginx and Traefik, with TLS. They take turns, so that all meet the same moods of the machine.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ pub async fn compare(proxies: &[ReverseProxy], report: &mut Report) -> anyhow::R
         };
         load::until(LIMIT, responds).await.with_context(|| format!("{} does not respond", proxy.name))?;
     }
-    // First, while neither has free memory from a load.
+    // First, while none has free memory from a load.
     for proxy in proxies {
         idle_websockets(proxy, report).await?;
     }

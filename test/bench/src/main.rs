@@ -9,6 +9,7 @@ mod api;
 mod api_rows;
 mod archive;
 mod build;
+mod changes;
 mod chart;
 mod churn;
 mod claims;
@@ -18,6 +19,7 @@ mod definitions;
 mod dev;
 mod drain;
 mod drive;
+mod fill;
 mod finished_pods;
 mod group;
 mod growth;
@@ -28,9 +30,9 @@ mod ingress;
 mod load;
 mod mix;
 mod network;
-mod nginx;
 mod node;
 mod outage;
+mod proxies;
 mod report;
 mod scale;
 mod scheduling;
@@ -39,7 +41,6 @@ mod subject;
 mod tools;
 mod volumes;
 mod watches;
-mod weight;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -82,8 +83,10 @@ enum Options {
     },
     /// Measure a node with forty pods, the objects of 14 projects, operators and monitoring
     Homelab(homelab::Options),
-    /// Measure a node with ten Leases, with 100 MB of Secrets, and with 2,000 namespaces
-    Weight(weight::Options),
+    /// Measure one more change of each kind, and each command, at a usual size and at ten times that size
+    Changes(changes::Options),
+    /// Fill a server that has 256 MiB with each kind of the corpus, and measure its memory
+    Fill(fill::Options),
     /// Measure a server's memory while pods come and go
     Churn(churn::Options),
     /// Measure the cost of the largest requests, and the delays of other clients meanwhile
@@ -212,7 +215,8 @@ fn main() -> ExitCode {
         | Options::Volumes { .. }
         | Options::Drain { .. }
         | Options::Homelab(_)
-        | Options::Weight(_)
+        | Options::Changes(_)
+        | Options::Fill(_)
         | Options::Churn(_)
         | Options::Growth(_)
         | Options::Group(_)
@@ -231,7 +235,8 @@ fn main() -> ExitCode {
         Options::Network { gateway, output } => run(|report| network::all(report, gateway), &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Homelab(options) => run_async(async |report| homelab::all(&options, report).await, &options.output),
-        Options::Weight(options) => run_async(async |report| weight::all(&options, report).await, &options.output),
+        Options::Changes(options) => run_async(async |report| changes::all(&options, report).await, &options.output),
+        Options::Fill(options) => run_async(async |report| fill::all(&options, report).await, &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),
         Options::Growth(options) => run(|report| growth::all(&options, report), &options.output),
         Options::Group(GroupOptions { quick, failovers, output }) => {

@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use crate::drive::{Driven, percentiles};
 use crate::ingress::{self, ReverseProxy};
 use crate::load::{self, posts};
-use crate::nginx::Nginx;
+use crate::proxies::OtherProxy;
 use crate::report::Report;
 use crate::subject::Processes;
 
@@ -134,7 +134,7 @@ impl Bench {
         Driven { cpu: self.server.cpu_since(before, driven.latencies.len()), ..driven }
     }
 
-    /// Measures requests through the gateway with TLS, and through nginx if it is installed.
+    /// Measures requests through the gateway with TLS, and through the other proxies that are installed.
     async fn ingress(&self, report: &mut Report) -> anyhow::Result<()> {
         for (path, object) in service("app", PORTS[0]) {
             self.create(path, &object).await?;
@@ -144,10 +144,10 @@ impl Bench {
         self.create("/apis/networking.k8s.io/v1/namespaces/default/ingresses", &ingress).await?;
         let gateway = self.target.at(&format!("{}:443", node_ip()));
         let mut proxies = vec![ReverseProxy { name: SERVER, target: gateway, processes: self.server.clone() }];
-        let nginx = Nginx::start(&format!("{}:{}", node_ip(), PORTS[0]))?;
-        if let Some(nginx) = &nginx {
-            let processes = nginx.workers().await?;
-            proxies.push(ReverseProxy { name: "nginx", target: self.target.at(&nginx.address), processes });
+        let others = OtherProxy::start_all(&format!("{}:{}", node_ip(), PORTS[0]))?;
+        for other in &others {
+            let processes = other.processes().await?;
+            proxies.push(ReverseProxy { name: other.name, target: self.target.at(&other.address), processes });
         }
         ingress::compare(&proxies, report).await
     }

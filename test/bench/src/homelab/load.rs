@@ -60,7 +60,7 @@ pub async fn install(target: &Target, corpus: &Corpus) -> anyhow::Result<()> {
     until(Duration::from_mins(10), all_are_ready).await.context("the pods do not become ready")
 }
 
-pub async fn add_leases(target: &Target) -> anyhow::Result<()> {
+async fn add_leases(target: &Target) -> anyhow::Result<()> {
     let mut connection = target.connect().await?;
     for number in 0..HOLDERS {
         let lease = json!({"metadata": {"name": format!("operator-{number}")}});
@@ -175,15 +175,7 @@ impl Clients {
         let scrapes = KUBELET_PATHS.map(|path| Client::Scraper(kubelet.clone(), path));
         let others =
             OPERATORS.map(Client::Operator).into_iter().chain([Client::Scraper(machine.target.clone(), "/metrics")]);
-        Self::start_with(machine, scrapes.into_iter().chain(others).collect())
-    }
-
-    /// Only the holders of the Leases.
-    pub fn start_holders(machine: &Machine) -> Self {
-        Self::start_with(machine, Vec::new())
-    }
-
-    fn start_with(machine: &Machine, others: Vec<Client>) -> Self {
+        let others = scrapes.into_iter().chain(others);
         let (first_failure, longest_renewal_micros) = (Arc::<std::sync::OnceLock<_>>::default(), Arc::default());
         let holders = (0..HOLDERS).map(|number| Client::Holder(number, Arc::clone(&longest_renewal_micros)));
 

@@ -29,6 +29,11 @@ pub struct Machine {
 
 impl Machine {
     pub fn start(system: System) -> anyhow::Result<Self> {
+        Self::start_with(system, &[])
+    }
+
+    /// The flags are for Coracle.
+    pub fn start_with(system: System, flags: &[&str]) -> anyhow::Result<Self> {
         // test/suites/upstream/stock-cluster expects the third host.
         let (name, mut host) = match system {
             System::Coracle => ("coracle", Host::start("first", 1)?),
@@ -39,13 +44,24 @@ impl Machine {
 
         let target = match system {
             System::Kubernetes => start_kubernetes(&host)?,
-            System::Coracle => start_coracle(&mut host)?,
+            System::Coracle => start_coracle(&mut host, flags)?,
             System::Previous(program) => {
                 host.program = program;
-                start_coracle(&mut host)?
+                start_coracle(&mut host, flags)?
             }
         };
         Ok(Self { name, host, target: target.over_http2(), disk })
+    }
+
+    /// Lets Kubernetes keep rules for Services, as Coracle always does. It ends with the host.
+    pub fn start_kube_proxy(&self) -> anyhow::Result<()> {
+        if !self.is_coracle() {
+            let mut proxy = self.host.command(&repository().join("build/upstream/bin/kube-proxy"));
+            proxy.args(["--proxy-mode=nftables", "--conntrack-max-per-core=0", "--oom-score-adj=0", "--kubeconfig"]);
+            let log = fs::File::create(work_dir().join("third/kube-proxy.log"))?;
+            proxy.arg(work_dir().join("third/kubeconfig")).stderr(log).spawn()?;
+        }
+        Ok(())
     }
 
     pub fn is_coracle(&self) -> bool {
@@ -69,8 +85,8 @@ fn mount_disk(host: &Host) -> anyhow::Result<String> {
     Ok(devices.lines().last().and_then(|path| path.strip_prefix("/dev/")).context("no loop device")?.to_owned())
 }
 
-fn start_coracle(host: &mut Host) -> anyhow::Result<Target> {
-    host.launch("server")?;
+fn start_coracle(host: &mut Host, flags: &[&str]) -> anyhow::Result<Target> {
+    host.launch(&[&["server"], flags].concat().join(" "))?;
     hosts::wait_nodes(&host.kubectl()?, std::slice::from_mut(host), 1)?;
     host.target()
 }

@@ -10,7 +10,8 @@ use crate::node::{anonymous_mb, cpu_ticks};
 use crate::report::Report;
 
 /// The kernel keeps 15 characters of a name.
-const CONTROL_PLANE: [&str; 6] = ["coracle", "etcd", "kube-apiserver", "kube-controller", "kube-scheduler", "kubelet"];
+const CONTROL_PLANE: [&str; 7] =
+    ["coracle", "kube-proxy", "etcd", "kube-apiserver", "kube-controller", "kube-scheduler", "kubelet"];
 const SECONDS_A_DAY: f64 = 86_400.0;
 
 fn named(machine: &Machine, names: &[&str]) -> Vec<u32> {
@@ -21,6 +22,19 @@ fn named(machine: &Machine, names: &[&str]) -> Vec<u32> {
 /// With the node agent.
 fn control_plane(machine: &Machine) -> Vec<u32> {
     if machine.is_coracle() { vec![machine.host.pid()] } else { named(machine, &CONTROL_PLANE) }
+}
+
+/// The control plane, and the commands of Coracle that run.
+pub fn all_programs(machine: &Machine) -> Vec<u32> {
+    let mut programs = named(machine, &CONTROL_PLANE);
+    programs.extend(control_plane(machine));
+    programs.sort_unstable();
+    programs.dedup();
+    programs
+}
+
+pub fn anonymous_total(processes: &[u32]) -> f64 {
+    sum(processes, anonymous_mb)
 }
 
 /// A process that has ended counts as 0.
@@ -52,7 +66,7 @@ impl Counters {
 }
 
 /// From the host's cgroup, which also counts short processes.
-fn node_seconds(machine: &Machine) -> anyhow::Result<f64> {
+pub fn node_seconds(machine: &Machine) -> anyhow::Result<f64> {
     let read = |file: &str| fs::read_to_string(machine.host.path(&format!("/sys/fs/cgroup/{file}")));
     if let Ok(nanos) = read("cpuacct/cpuacct.usage") {
         return Ok(nanos.trim().parse::<f64>()? / 1e9);
@@ -92,10 +106,17 @@ pub fn report_rest(machine: &Machine, before: &Counters, report: &mut Report) ->
 /// The most anonymous memory that the control plane has meanwhile, in MB.
 pub async fn peak_during(machine: &Machine, work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<f64> {
     let processes = control_plane(machine);
+    peak_of(|| processes.clone(), work).await
+}
+
+pub async fn peak_of(
+    processes: impl Fn() -> Vec<u32>,
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<f64> {
     let mut peak = 0.0_f64;
     let looking = async {
         loop {
-            peak = peak.max(sum(&processes, anonymous_mb));
+            peak = peak.max(anonymous_total(&processes()));
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
