@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::config::KeepState;
 use crate::log::LogStore;
-use crate::machine::{StateMachine, transaction_of};
+use crate::machine::{StateMachine, read_mark, transaction_of};
 use crate::marks::Marks;
 use crate::types::{Entry, LogId, TypeConfig};
 
@@ -43,7 +43,7 @@ impl StateKeeper {
     pub(crate) async fn before_state(self: Arc<Self>, of_leader: Marks) -> io::Result<()> {
         self.keep_if(move |keeper| {
             let mut marks = keeper.machine.marks();
-            let unread = |entries: &[Entry]| entries.iter().for_each(|entry| marks.read(entry));
+            let unread = |entries: &[Entry]| entries.iter().for_each(|entry| read_mark(&mut marks, entry));
             keeper.log.visit(keeper.machine.applied(), keeper.log.last_log_id(), unread)?;
             Ok(!marks.is_continued_by(&of_leader))
         })

@@ -132,7 +132,7 @@ impl StateMachine {
     pub(crate) fn read_marks(&self, entries: &[Entry]) {
         let mut state = self.shared.state.lock();
         for entry in entries {
-            state.marks.read(entry);
+            read_mark(&mut state.marks, entry);
         }
     }
 
@@ -330,13 +330,20 @@ impl StateMachine {
                 ApplyResponse::Nothing
             }
         };
-        state.marks.read(entry);
+        read_mark(&mut state.marks, entry);
         response
     }
 
     fn meta(&self) -> SnapshotMeta {
         let state = self.shared.state.lock();
         SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() }
+    }
+}
+
+pub(crate) fn read_mark(marks: &mut Marks, entry: &Entry) {
+    match &entry.payload {
+        EntryPayload::Normal(command) => marks.advance(entry.index(), &command.0),
+        _ => marks.advance(entry.index(), &bytes::Bytes::new()),
     }
 }
 

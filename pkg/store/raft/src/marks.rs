@@ -13,13 +13,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use component_base::clock::{Clock as _, SystemClock};
 use mvcc::{Precondition, Transaction};
-use openraft::EntryPayload;
-use openraft::entry::RaftEntry as _;
 use serde::{Deserialize, Serialize};
 use timeline::{Ancestor, Relation, Timeline, TimelineId};
 
 use crate::directory::unlikely_twice;
-use crate::types::Entry;
 
 /// The key in the precondition of a mark has this prefix, and then the random number.
 const PREFIX: &[u8] = b"\0mark";
@@ -58,15 +55,8 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// Reads the next entry. An entry that was read before changes nothing.
-    pub(crate) fn read(&mut self, entry: &Entry) {
-        match &entry.payload {
-            EntryPayload::Normal(command) => self.advance(entry.index(), &command.0),
-            _ => self.advance(entry.index(), &Bytes::new()),
-        }
-    }
-
-    fn advance(&mut self, index: u64, transaction: &Bytes) {
+    /// Reads the next entry, whose transaction is empty if it has none. An entry that was read before changes nothing.
+    pub(crate) fn advance(&mut self, index: u64, transaction: &Bytes) {
         if index <= self.position {
             return;
         }

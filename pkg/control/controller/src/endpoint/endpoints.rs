@@ -270,7 +270,9 @@ mod tests {
         fake.put("/api/v1/services", json!({ "metadata": { "namespace": "shop", "name": "web" }, "spec": spec }));
         let mut running = std::pin::pin!(run(fake.context()));
         let mut pass = async |millis| assert!(timeout(Duration::from_millis(millis), &mut running).await.is_err());
-        let writes = || fake.requests().iter().filter(|request| !request.starts_with("GET")).count();
+        let writes = || {
+            fake.requests().iter().filter(|request| request.starts_with("POST") || request.starts_with("PUT")).count()
+        };
 
         for number in 500..520 {
             pass(10).await;
