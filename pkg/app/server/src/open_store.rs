@@ -98,7 +98,7 @@ pub async fn open(
 fn keep_state(data_dir: &Path, state: backup::restore::StoreState) -> std::io::Result<()> {
     let saved = backup::replaced::save_state(data_dir, state, SystemClock.wall().as_secs());
     let saved = saved.map_err(std::io::Error::other).inspect_err(|error| {
-        if client::should_log(&data_dir) {
+        if client::should_log(data_dir) {
             tracing::error!(%error, "this server cannot follow the leader until it has saved its own store");
         }
     })?;
