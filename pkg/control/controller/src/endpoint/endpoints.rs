@@ -289,7 +289,7 @@ mod tests {
         pass(10).await;
         fake.remove("/api/v1/pods", "shop/web-0");
         pass(5000).await;
-        assert_eq!(writes(), 2);
+        assert_eq!(writes(), 0, "since the last count");
     }
 
     #[test]
