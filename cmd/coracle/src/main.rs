@@ -20,20 +20,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// By default, jemalloc keeps freed pages for ten seconds. After large objects, they were a third of the server's memory.
 /// It also takes four arenas for each core, and huge pages where the kernel offers them. Together, these quadruple the memory
-/// on sixteen cores. Each thread also caches freed blocks, of which the larger ones took half a megabyte. It keeps only
-/// two of those sizes: hyper takes them for each message, to read it and for the Ingress controller's many header lines.
+/// on sixteen cores. Each thread also caches freed blocks, of which the larger ones took half a megabyte.
 // SAFETY: jemalloc declares this symbol as a pointer to a C string, for programs to define.
 #[allow(unsafe_code)]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &u8 = &match option_env!("JEMALLOC_OVERRIDE") {
-    None => {
-        c"dirty_decay_ms:1000,narenas:2,thp:never,tcache_max:32768,\
-              tcache_ncached_max:4097-7168:0|8192-8192:8|8193-28672:0|32768-32768:2"
-    }
-    // Debian's jemalloc, which `hack/up` links, cannot choose sizes. That costs a server about 1 MB.
-    Some(_) => c"dirty_decay_ms:1000,narenas:2,thp:never,tcache_max:32768,tcache_nslots_large:2",
-}
-.to_bytes_with_nul()[0];
+static ALLOCATOR_OPTIONS: &[u8; 56] = b"dirty_decay_ms:1000,narenas:2,thp:never,tcache_max:4096\0";
 
 /// Only this crate knows the commit, so a new commit rebuilds no other.
 const VERSION: &str = env!("CORACLE_VERSION");

@@ -9,9 +9,9 @@ pub const STREAM_WINDOW: u32 = 1 << 20;
 pub const CONNECTION_WINDOW: u32 = 4 << 20;
 /// The total size of a message's headers.
 pub const HEADERS_MAX: u32 = 128 << 10;
-/// For HTTP/1. hyper reserves 32 bytes for each possible line before it reads a head, and the allocator caches no larger
-/// block than this takes. With more lines, each request costs a tenth more.
-pub const HEADER_LINES_MAX: usize = 1000;
+/// About as many as fit into [`HEADERS_MAX`] with HTTP/2, which adds 32 bytes for each. HTTP/1 needs a number, because
+/// hyper reserves room for all lines before it reads a head.
+pub const HEADER_LINES_MAX: usize = 4000;
 /// A connection ends if the other side does not confirm probes.
 pub const PROBE_EVERY: Duration = Duration::from_secs(30);
 const PROBES: u32 = 4;

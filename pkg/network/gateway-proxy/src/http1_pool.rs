@@ -75,8 +75,6 @@ async fn handshake(
     let mut builder = Builder::new();
     builder
         .max_headers(HEADER_LINES_MAX)
-        // Most requests are only a head, for which the kernel takes the longer way with writev.
-        .writev(false)
         // Old devices know `Content-Length` and `SOAPAction` only in this spelling.
         .preserve_header_case(true)
         .title_case_headers(true)

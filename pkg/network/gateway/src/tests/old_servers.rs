@@ -40,7 +40,7 @@ async fn sloppy_answers_reach_the_client() {
 
 #[tokio::test]
 async fn heads_may_have_many_lines() {
-    let lines = "a: b\r\n".repeat(990);
+    let lines = "a: b\r\n".repeat(2000);
     let gateway = gateway_to(format!("HTTP/1.1 200 OK\r\n{lines}\r\n")).await;
     let mut client = TcpStream::connect(gateway.http).await.unwrap();
     client.write_all(format!("GET / HTTP/1.1\r\nHost: a\r\n{lines}\r\n").as_bytes()).await.unwrap();
